@@ -63,19 +63,23 @@ def _linux(config: ContainerizerConfig) -> Containerizer:
 
 
 def _docker(config: ContainerizerConfig) -> Containerizer:
-    """Raises ConfigError if no engine responds: an operator who enables Docker expects it to work."""
+    """Raises ConfigError if no engine responds, unless this agent has used one before. That is an outage, and the
+    agent's other tasks must not be lost for it."""
     from .docker.containerizer import DockerContainerizer
     from .docker.engine import EngineError, open_engine
+    from .docker.relay import RELAYS_DIRECTORY
     from .images.registry import RegistryOptions
 
     try:
         with closing(open_engine()) as engine:
             engine.ping()
     except EngineError as error:
-        raise ConfigError(
-            f"containerizers: 'docker' needs Docker Engine or podman's service: {error}; start it, say by DOCKER_HOST "
-            "where it listens, or leave 'docker' out"
-        ) from None
+        is_outage = error.kind == "away" and config.launches and (config.work_dir / RELAYS_DIRECTORY).exists()
+        if not is_outage:
+            raise ConfigError(
+                f"containerizers: 'docker' needs Docker Engine: {error}; start it, say by DOCKER_HOST where it "
+                "listens, or leave 'docker' out"
+            ) from None
     return DockerContainerizer(
         config.work_dir,
         config.executor_environment,

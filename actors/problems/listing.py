@@ -14,7 +14,7 @@ from ...protocol.access import DEFAULT_ROLE
 from ...protocol.ids import AgentId, FrameworkId, TaskId, id_number, node_of
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.containers import ONLY_LOOPBACK
-from ...protocol.messages.health import FEWER_RESOURCES, FIREWALL, GPUS, HEALTH_CHECK, NOEXEC, UNCHECKED
+from ...protocol.messages.health import ENGINE, FEWER_RESOURCES, FIREWALL, GPUS, HEALTH_CHECK, NOEXEC, UNCHECKED
 from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.registry import AgentRecord
@@ -75,6 +75,7 @@ _CONDITIONS = {
         "Mount the work directory without noexec, or give the agent another work directory.",
     ),
     FIREWALL: ("a firewall that drops forwarded packets", "Let the firewall forward to and from the links ma*."),
+    ENGINE: ("a Docker Engine that does not answer", "Start the engine. Until then, its tasks go to other hosts."),
     GPUS: ("lost GPUs", "Check the cards and their driver. The GPUs that are left are still used."),
     FEWER_RESOURCES: ("fewer resources than last time", "Repair the host, or accept that with: mesos-actor uncordon"),
 }

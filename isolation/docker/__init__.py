@@ -1,4 +1,5 @@
-"""Docker: the containerizer that runs containers through Docker Engine or the podman service, not our launcher.
+"""Docker: the containerizer that runs containers through Docker Engine, not our launcher.
 
-Only `engine` imports the `docker` package. `container_thread` manages one container from image pull to exit.
+Only `engine` imports the `docker` package. `container_thread` manages one container from image pull to exit. A `relay`
+carries the container's output, and `exits` decides what its end means.
 """

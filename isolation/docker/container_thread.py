@@ -1,17 +1,15 @@
 """The thread that manages one Docker container from image pull to exit. It replaces the process that Docker's own
 client would need, and mostly waits for the engine.
 
-Events are reported through `tell`, which may be called from any thread. If the engine becomes unreachable, calls are
-retried, and logs are reread from the start, skipping the bytes already in the sandbox.
+Events are reported through `tell`, which may be called from any thread. While the container runs, the thread waits for
+the container's relay, and starts a new relay if the container outlives the old one.
 """
 
 from __future__ import annotations
 
-import errno
 import os
 import stat
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -19,7 +17,8 @@ from typing import Any
 
 import msgspec
 
-from ...protocol.messages.containers import LaunchContainer
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import ContainerExited, LaunchContainer
 from ...protocol.messages.values import Volume
 from ...protocol.ownership import TRUSTED
 from ...protocol.validation.container import sandbox_source
@@ -32,21 +31,30 @@ from ..images.errors import FULL_ERRNOS, ImageError, image_failure_text
 from ..images.logins import login_of
 from ..images.source import open_regular
 from ..inside import real_path
-from ..output.files import STREAMS, written_bytes
-from ..pipeline.command import CommandError, as_host_user, owner_of
+from ..pipeline.command import CommandError, as_host_user, host_identity, owner_of
 from ..pipeline.fetch import DEFAULT_SOURCES, Sources, fetch
 from ..pipeline.helper_process import FetchError
 from ..pipeline.isolator import IsolatorError
+from . import exits, team_images
 from .engine import Engine, EngineError, ignoring
 from .private_images import ImagePermit
-from .spec import create_parameters, mounted_secrets, persistent_mounts, spec_of, volume_error
+from .processes import is_in_container, runs_in_container
+from .relay import Relay, RelayReport
+from .spec import (
+    EngineState,
+    create_parameters,
+    engine_name,
+    labels_of,
+    mounted_secrets,
+    persistent_mounts,
+    spec_of,
+    volume_error,
+)
 
 ENGINE_PAUSE_S = 1.0
 """Retry delay while the engine is unreachable."""
-LOG_DRAIN_S = 5.0
-"""After a container's exit, the copying of its output is abandoned once it has added nothing for this long."""
-READ_AGAIN_BYTES = 16 << 20
-"""A longer log is not reread after the exit, because the engine would resend all of it."""
+VANISHED_TRIES = 10
+"""For so many delays after a container's process has gone, the engine may still come back and tell the exit code."""
 NOBODY = 65_534
 
 
@@ -62,11 +70,11 @@ class WatchOptions(msgspec.Struct, frozen=True):
 
 class ContainerThread(msgspec.Struct, eq=False, dict=True):
     """Manages one container; `launch` is None if it was recovered after an agent restart. `tell(kind, what)` reports
-    `started` and `ended` with an EngineState, `failed` with a IsolatorError, and `removed` if the engine lost it."""
+    `started` with an EngineState, `ended` with a ContainerExited, `failed` with an IsolatorError, `log` with a text."""
 
     open_engine: Callable[[], Engine]
     options: WatchOptions
-    name: str
+    container_id: ContainerId
     sandbox: str
     tell: Callable[[str, Any], None]
     pulls: threading.Semaphore
@@ -74,25 +82,29 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
     extra: dict[str, str]
     cancelled: threading.Event = msgspec.field(default_factory=threading.Event)
     """Set when the launch is cancelled; nothing is started afterwards."""
-    killed: threading.Event = msgspec.field(default_factory=threading.Event)
-    """Set by a kill. The exit then does not wait for all output, because another task may need the resources."""
     closed: threading.Event = msgspec.field(default_factory=threading.Event)
     """Set when the agent shuts down; the container keeps running."""
-    copied_s: float = 0.0
-    """When output was last added."""
 
-    def begin(self) -> None:
-        threading.Thread(target=self._run, name="docker", daemon=True).start()
+    def __post_init__(self) -> None:
+        self._name = engine_name(self.options.key, self.container_id)
+        self.relay = Relay(self.options.work_dir, self._name, lambda text: self.tell("log", text))
+
+    def begin(self, recovered: EngineState | None = None) -> None:
+        """Start the thread. It follows the container `recovered`, or else carries out the launch."""
+        threading.Thread(target=self._run, args=(recovered,), name="docker", daemon=True).start()
 
     def pull_only(self, launch: LaunchContainer) -> None:
         """Get the launch's image on the caller's thread, in place of `begin`. Raises MesosActorError, OSError."""
         with closing(self.open_engine()) as self._engine:
             self._image(as_host_user(launch))
 
-    def _run(self) -> None:
+    def _run(self, state: EngineState | None) -> None:
         try:
-            with closing(self.open_engine()) as self._engine, cancelled_by(self.cancelled):
-                self._watch(self._prepare(self.launch) if self.launch is not None else self.name)
+            if state is None:
+                assert self.launch is not None
+                with closing(self.open_engine()) as self._engine, cancelled_by(self.cancelled):
+                    state = self._prepare(self.launch)
+            self._watch(state)
         except IsolatorError as failed:
             self.tell("failed", failed)
         except EngineError as error:
@@ -102,12 +114,12 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
 
     # -- preparation ------------------------------------------------------------------------------------------------
 
-    def _prepare(self, launch: LaunchContainer) -> str:
-        """Get the image, fetch the files and start the container. Returns its engine id."""
+    def _prepare(self, launch: LaunchContainer) -> EngineState:
+        """Get the image, fetch the files and start the container."""
         launch = self._as_its_user(launch)
         try:
             self._fetch(launch)
-            image = self._image(launch)
+            image = self._image_for_user(launch, self._image(launch))
             key = self.options.key
             pids_limit = self.options.pids_limit
             disk = disk_for(launch.limits, self.sandbox)
@@ -118,9 +130,10 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             parameters["HostConfig"]["Mounts"] += mounted_secrets(launch, self.sandbox)
             self._stop_if_cancelled()
             engine_id = self._create(parameters)
-            if not self._engine.inspect(engine_id).has_started:
+            state = self._engine.inspect(engine_id)
+            if not state.has_started:
                 self._stop_if_cancelled(engine_id)
-                self._start(engine_id)
+                state = self._start(state)
         except (CommandError, ImageError, NoDisk) as error:
             raise IsolatorError("full" if getattr(error, "full", False) else "spawn", str(error)) from None
         except FetchError as error:
@@ -128,9 +141,18 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         except OSError as error:
             raise IsolatorError("full" if error.errno in FULL_ERRNOS else "spawn", str(error)) from None
         except EngineError as error:
+            if error.kind == "away" or not self._is_engine_there():
+                raise IsolatorError("host", f"Docker Engine: {error}") from None
             text = image_failure_text(error) if error.kind == "image" else str(error)
             raise IsolatorError("fetch" if error.kind == "image" else "spawn", text) from None
-        return engine_id
+        return state
+
+    def _is_engine_there(self) -> bool:
+        """An engine that shuts down refuses calls on its open connections, and accepts no new connection."""
+        with ignoring("away"), closing(self.open_engine()) as engine:
+            engine.ping()
+            return True
+        return False
 
     def _as_its_user(self, launch: LaunchContainer) -> LaunchContainer:
         """Give the sandbox to the launch's user, and return the launch with a team's user as numbers."""
@@ -163,6 +185,8 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             # The engine takes the names in a tarball for all its users, so they could replace another team's image.
             raise IsolatorError("fetch", "image: a team cannot load a tarball into Docker Engine; use a registry")
         name = reference.tag if on_disk else str(reference)
+        if name.startswith(team_images.REGISTRY):
+            raise IsolatorError("fetch", f"image: {spec.image!r} is the agent's own; name the image that it is made of")
         if reference.digest:
             name = f"{reference.registry}/{reference.repository}@{reference.digest}"
         try:
@@ -186,6 +210,30 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         with open_regular(reference.path, rules, self.sandbox) as file, self._turn_to_pull():
             loaded = self._engine.load(file, self.cancelled)
         return name or loaded
+
+    def _image_for_user(self, launch: LaunchContainer, name: str) -> str:
+        """Return the image to run: for a team's user, one whose directories belong to that user."""
+        identity = host_identity(launch)
+        if identity is None or identity.user_id == 0:
+            return name
+
+        image = self._engine.inspect_image(name)
+        derived = team_images.derived_name(image.image_id, launch.command.user)
+        if self._engine.has_image(derived):
+            return derived
+
+        parameters: dict[str, Any] = {"Image": image.image_id, "Labels": labels_of(launch, self.options.key)}
+        if not image.has_command:
+            parameters["Cmd"] = ["the-image-names-no-command"]  # the engine creates no container without a command
+        with self._turn_to_pull():
+            if not self._engine.has_image(derived):
+                # Under the task's own name, so that it is removed like the task's container if anything fails.
+                engine_id = self._engine.create(self._name, parameters)
+                try:
+                    team_images.derive_image(self._engine, engine_id, launch.command.user, derived, self.cancelled)
+                finally:
+                    self._engine.remove(engine_id)
+        return derived
 
     @contextmanager
     def _turn_to_pull(self) -> Iterator[None]:
@@ -234,16 +282,20 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
 
     def _create(self, parameters: dict[str, Any]) -> str:
         with ignoring("conflict"):
-            return self._engine.create(self.name, parameters)
+            return self._engine.create(self._name, parameters)
         # The agent created it and died before the reply. The name is unique to this container.
-        return self._engine.inspect(self.name).engine_id
+        return self._engine.inspect(self._name).engine_id
 
-    def _start(self, engine_id: str) -> None:
+    def _start(self, created: EngineState) -> EngineState:
+        self.relay.start(self._engine, created.engine_id, self.sandbox)
         try:
-            self._engine.start(engine_id)
+            with ignoring("away"):
+                self._engine.start(created.engine_id)
+                return self._engine.inspect(created.engine_id)
         except EngineError:
-            self._engine.remove(engine_id)
+            self.relay.abort()
             raise
+        return created  # the command may have begun, so this is no failed launch
 
     def _stop_if_cancelled(self, engine_id: str = "") -> None:
         if self.cancelled.is_set() or self.closed.is_set():
@@ -253,84 +305,52 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
 
     # -- while it runs ----------------------------------------------------------------------------------------------
 
-    def _watch(self, engine_id: str) -> None:
-        state = self._retry(lambda: self._engine.inspect(engine_id))
-        if state is None:
+    def _watch(self, state: EngineState) -> None:
+        if not state.has_started:
+            self.relay.abort()
+            self.tell("ended", ContainerExited(self.container_id, text="Docker Engine went away during the start"))
             return
+
+        is_visible = is_in_container(state.pid, state.engine_id)
         self.tell("started", state)
-        logs = [threading.Thread(target=self._copy_log, args=(engine_id, stream), daemon=True) for stream in STREAMS]
-        for log in logs:
-            log.start()
-        while state is not None and not state.has_ended:
-            self._retry(lambda: self._engine.wait(engine_id))
-            if self.closed.is_set():
-                return
-            state = self._retry(lambda: self._engine.inspect(engine_id))
-        for log in logs:
-            self._await_output(log)
-        if state is not None:
-            self.tell("ended", state)
-
-    def _await_output(self, log: threading.Thread) -> None:
-        log.join(LOG_DRAIN_S)
-        while log.is_alive() and not self.killed.is_set() and time.monotonic() < self.copied_s + LOG_DRAIN_S:
-            log.join(LOG_DRAIN_S)
-
-    def _retry(self, ask: Callable[[], Any]) -> Any:
-        """Retry `ask` until the engine responds. Returns None if the container no longer exists."""
-        while not self.closed.is_set():
+        tries_left = VANISHED_TRIES
+        while tries_left:
             try:
-                return ask()
-            except EngineError as error:
-                if error.kind == "missing":
-                    self.tell("removed", str(error))
-                    return None
-                self.closed.wait(self.options.pause_s)
-        return None
-
-    def _copy_log(self, engine_id: str, stream: str) -> None:
-        """Append new log output to the file in the sandbox, until the container exits or the disk is full.
-
-        A followed log may miss the last output (as with podman), so it is reread after the exit, unless it is large.
-        """
-        has_ended = False
-        with closing(self.open_engine()) as engine:
-            while not self.closed.is_set():
-                try:
-                    self._copy_from_start(engine, engine_id, stream)
-                    if has_ended:
-                        return
-                    has_ended = engine.inspect(engine_id).has_ended
-                    if not has_ended:
-                        self.closed.wait(self.options.pause_s)  # the connection to the engine was lost
-                    elif written_bytes(self.sandbox, stream) > READ_AGAIN_BYTES:
-                        return
-                except EngineError as error:
-                    if error.kind != "away":
-                        return
-                    self.closed.wait(self.options.pause_s)
-                except OSError as error:
-                    self.tell("log", f"{stream}: {error.strerror}")
+                if (exited := self.wait_for_exit(state)) is not None:
+                    self.tell("ended", exited)
                     return
+            except (EngineError, OSError) as error:
+                if isinstance(error, OSError):
+                    self.tell("log", f"no relay can be started: {error.strerror}")
+                if is_visible and not runs_in_container(state.pid, state.engine_id):
+                    tries_left -= 1
+            if self.closed.wait(self.options.pause_s):
+                self.relay.wait()  # to reap it
+                return
+        self.tell("ended", ContainerExited(self.container_id, text=exits.UNSEEN))
 
-    def _copy_from_start(self, engine: Engine, engine_id: str, stream: str) -> None:
-        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
-        with os.fdopen(os.open(f"{self.sandbox}/{stream}", flags, 0o644), "wb", buffering=0) as file:
-            found = os.fstat(file.fileno())
-            if not stat.S_ISREG(found.st_mode):
-                raise OSError(errno.EINVAL, "it is not a file any more")
-            skipped = written_bytes(self.sandbox, stream)
-            with closing(engine.follow(engine_id, stream)) as pieces:
-                for piece in pieces:
-                    if self.closed.is_set():
-                        return  # the agent copies the rest after its restart
-                    new = piece[skipped:]
-                    skipped = max(0, skipped - len(piece))
-                    view = memoryview(new)
-                    while view:
-                        view = view[file.write(view) :]
-                    if new:
-                        self.copied_s = time.monotonic()
+    def wait_for_exit(self, state: EngineState) -> ContainerExited | None:
+        """Wait for the relay, and return the container's exit. If the container still runs, start a new relay and
+        return None. Raises EngineError, OSError."""
+        report = self.relay.wait()
+        exited = exits.reported_exit(self.container_id, state, report)
+        if exited is None and not self.closed.is_set():
+            exited = self._reconnect(state.engine_id, report)
+        if exited is None:
+            return None
+        return msgspec.structs.replace(exited, killed=self.relay.is_marked_killed())
+
+    def _reconnect(self, engine_id: str, report: RelayReport) -> ContainerExited | None:
+        with ignoring("missing"), closing(self.open_engine()) as engine:
+            state = engine.inspect(engine_id)
+            if not state.has_ended:
+                self.relay.start(engine, engine_id, self.sandbox, report)
+                return None
+
+            exited = exits.unreported_exit(self.container_id, state, engine)
+            self.relay.fill_gap(engine, engine_id, self.sandbox, report)
+            return exited
+        return ContainerExited(self.container_id, text=exits.REMOVED)
 
 
 def rights_of(user: str) -> tuple[int, int, Reader] | None:

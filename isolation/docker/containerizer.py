@@ -1,4 +1,4 @@
-"""The `containerizer` port for Docker Engine or the podman service. Handles the same messages as pipeline/pipeline.py.
+"""The `containerizer` port for Docker Engine. Handles the same messages as pipeline/pipeline.py.
 
 The engine holds the persistent state: each container is labelled with its id and its agent's key. A restarted agent
 finds its running and exited containers by these labels, and removes orphans. Exits are resent until ForgetContainer,
@@ -14,6 +14,7 @@ import asyncio
 import os
 import threading
 from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -35,9 +36,11 @@ from ...protocol.messages.containers import (
     LaunchContainer,
     MeasureContainers,
     RecoverContainers,
+    ReportCondition,
     UpdateContainer,
     WriteFile,
 )
+from ...protocol.messages.health import ENGINE
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.validation.image_reference import ImageSummary
 from ...protocol.validation.team_limits import default_pids
@@ -57,9 +60,13 @@ from ..pipeline.threads import Threads
 from ..pipeline.usage import Measurements, ProcessTrees
 from .container_thread import ContainerThread, WatchOptions
 from .engine import Engine, EngineError, ignoring, open_engine
-from .spec import CONTAINER_LABEL, FRAMEWORK_LABEL, EngineState, agent_key, engine_name, engine_update, exited_of
+from .processes import kill_container
+from .relay import RELAYS_DIRECTORY, remove_other_reports
+from .spec import CONTAINER_LABEL, FRAMEWORK_LABEL, EngineState, agent_key, engine_name, engine_update
 
 CALL_THREADS = 8
+PAUSES_PER_PING = 5
+"""An engine that answers is asked again after so many retry delays."""
 
 
 class EngineCalls:
@@ -69,57 +76,41 @@ class EngineCalls:
         self._open = open_engine
         self._pause_s = pause_s
         self._refused = refused
-        self._own = threading.local()
-        self._opened: list[Engine] = []
+        self._loop = asyncio.get_running_loop()
         self.closed = threading.Event()
-        self.threads = Threads(CALL_THREADS, "docker-call", asyncio.get_running_loop())
+        self.threads = Threads(CALL_THREADS, "docker-call", self._loop)
 
     def close(self) -> None:
         """Shut down without waiting. Connections are closed when the calls in progress finish."""
         self.closed.set()
         self.threads.close()
-        threading.Thread(target=self._end, name="docker-end", daemon=True).start()
-
-    def _end(self) -> None:
-        self.threads.close(wait=True)
-        for engine in self._opened:
-            engine.close()
 
     def on_loop(self, call: Callable[[], None]) -> None:
         """Schedule `call` on the loop from any thread. Does nothing after `close`."""
         if not (self.closed.is_set() or self.threads.on_loop(call)):
             self.closed.set()
 
-    def later(self, what: str, call: Callable[[Engine], None], away: Callable[[str], None] | None = None) -> None:
-        """Run `call` on a thread, retrying while the engine is unreachable. With `away`, it is retried after any error,
-        which `away` gets on the loop."""
+    def later(self, what: str, call: Callable[[Engine], None]) -> None:
+        """Run `call` on a thread, and again while the engine is unreachable. Between tries it holds no thread."""
+
+        def retry() -> None:
+            self._loop.call_later(self._pause_s, self.later, what, call)
 
         def work() -> None:
-            while not self.closed.is_set():
-                try:
-                    return call(self._engine())
-                except EngineError as error:
-                    if away is not None:
-                        self.on_loop(partial(away, f"Docker Engine: {error}"))
-                    elif error.kind != "away":
-                        return self.on_loop(partial(self._refused, what, str(error)))
-                    self.closed.wait(self._pause_s)
+            try:
+                with closing(self._open()) as engine:
+                    call(engine)
+            except EngineError as error:
+                self.on_loop(retry if error.kind == "away" else partial(self._refused, what, str(error)))
 
-        self.threads.run(work)
-
-    def _engine(self) -> Engine:
-        """The calling thread's connection."""
-        if not hasattr(self._own, "engine"):
-            self._own.engine = self._open()
-            self._opened.append(self._own.engine)
-        engine: Engine = self._own.engine
-        return engine
+        if not self.closed.is_set():
+            self.threads.run(work)
 
 
 MAX_PULLS = 4
 """Images fetched at the same time; the others wait."""
 MAX_CONTAINERS = 1_000
-"""Maximum tracked containers, with three threads each. Further launches fail."""
+"""Maximum tracked containers, with a thread and a relay each. Further launches fail."""
 MAX_WAITING = 10_000
 """Maximum messages queued until the engine has listed its containers. Then launches fail and others are dropped."""
 
@@ -145,6 +136,14 @@ class _Container(msgspec.Struct, eq=False):
     @property
     def pid(self) -> int:
         return self.state.pid if self.state else 0
+
+
+class _Found(msgspec.Struct, frozen=True):
+    """A container of an earlier agent. `sandbox` is empty if its labels are not valid."""
+
+    state: EngineState
+    sandbox: str
+    exit: ContainerExited | None
 
 
 class DockerContainerizer:
@@ -178,7 +177,7 @@ class DockerContainerizer:
         self._options = WatchOptions(self._key, self._work_dir, roots, pids_limit, pause_s, sources, auth_file)
         self._containers: dict[ContainerId, _Container] = {}
         #: This agent's containers found in the engine at startup and not claimed yet.
-        self._found: dict[ContainerId, EngineState] = {}
+        self._found: dict[ContainerId, _Found] = {}
         self._recoveries = 0
         self._listed = False
         self._away = ""
@@ -188,7 +187,7 @@ class DockerContainerizer:
     # -- the port ---------------------------------------------------------------------------------------------------
 
     def start(self, outlet: Outlet) -> None:
-        """List the engine's containers. Retries while the engine is unreachable; launches fail meanwhile."""
+        """List the engine's containers, and begin to check the engine. While it is away, launches are dropped."""
         self._outlet = outlet
         self._reporter = ExitReporter(outlet, self._exits, self._exit_repeat_us)
         self._slow_starts = SlowStarts("docker", outlet, self._starting_launch)
@@ -196,7 +195,8 @@ class DockerContainerizer:
         self._calls = EngineCalls(self._open, self._options.pause_s, self._on_refused)
         self._peaks = Peaks(self._work_dir / "docker_peaks", outlet.log)
         self._measurements = Measurements(self._calls.threads, self._reporter.send, self._peaks, ProcessTrees().measure)
-        self._calls.later("list", self._list, self._on_away)
+        (self._work_dir / RELAYS_DIRECTORY).mkdir(mode=0o700, exist_ok=True)
+        threading.Thread(target=self._check_engine, name="docker-check", daemon=True).start()
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if self._reporter.handler_of(sender, principal, message, self._HANDLERS) is not None:
@@ -206,7 +206,7 @@ class DockerContainerizer:
         if self._listed:
             self._HANDLERS[type(message)](self, message)
         elif isinstance(message, LaunchContainer) and (self._away or len(self._waiting) >= MAX_WAITING):
-            self._fail(message.container_id, "spawn", self._away or f"{MAX_WAITING} messages wait for the engine")
+            self._fail(message.container_id, "host", self._away or f"{MAX_WAITING} messages wait for the engine")
         elif len(self._waiting) < MAX_WAITING:
             self._waiting.append(message)
         else:
@@ -231,31 +231,66 @@ class DockerContainerizer:
 
     # -- the engine -----------------------------------------------------------------------------------------------
 
-    def _on_away(self, text: str) -> None:
-        if not self._away:
-            self._outlet.log("engine_away", level="warning", text=text)
-            waiting, self._waiting = self._waiting, []
-            self._away = f"{text}; start it, or launch without 'docker'"
-            for message in waiting:
-                self._dispatch(message)
+    def _check_engine(self) -> None:
+        """Ask the engine again and again whether it is there, and once for its containers. Runs on its own thread."""
+        has_listed = False
+        while not self._calls.closed.is_set():
+            problem = ""
+            try:
+                with closing(self._open()) as engine:
+                    engine.ping()
+                    if not has_listed:
+                        self._list(engine)
+                        has_listed = True
+            except (EngineError, OSError) as error:
+                problem = f"Docker Engine: {error}"
+            self._calls.on_loop(partial(self._on_checked, problem))
+            self._calls.closed.wait(self._options.pause_s * (1 if problem else PAUSES_PER_PING))
+
+    def _on_checked(self, problem: str) -> None:
+        if problem or self._away:  # repeated, because an agent's actor that restarts forgets its conditions
+            self._away = problem
+            self._reporter.send(ReportCondition(ENGINE, problem))
+            self._dispatch_waiting()
 
     def _on_refused(self, what: str, text: str) -> None:
         self._outlet.log("engine_refused", level="warning", what=what, text=text)
 
     def _list(self, engine: Engine) -> None:
         """Find this agent's containers. Runs on a thread."""
-        engine.ping()
         found = {}
         for engine_id in engine.listed(self._key):
             with ignoring("missing"):
                 state = engine.inspect(engine_id)
-                found[ContainerId(state.labels.get(CONTAINER_LABEL, engine_id))] = state
+                container_id = ContainerId(state.labels.get(CONTAINER_LABEL, engine_id))
+                found[container_id] = self._examine(container_id, state)
+        remove_other_reports(self._work_dir, {engine_name(self._key, container_id) for container_id in found})
         self._calls.on_loop(partial(self._on_listed, found))
 
-    def _on_listed(self, found: dict[ContainerId, EngineState]) -> None:
+    def _examine(self, container_id: ContainerId, state: EngineState) -> _Found:
+        sandbox = ""
+        with suppress(InvalidInput):  # not ours, whatever its labels say
+            sandbox = sandbox_of(self._work_dir, FrameworkId(state.labels.get(FRAMEWORK_LABEL, "")), container_id)
+
+        exited = None
+        if sandbox and state.has_ended:
+            exited = self._idle_thread(container_id, sandbox).wait_for_exit(state)
+        return _Found(state, sandbox, exited)
+
+    def _idle_thread(self, container_id: ContainerId, sandbox: str = "") -> ContainerThread:
+        """A ContainerThread that is never begun, for a single step on the caller's thread."""
+        return ContainerThread(self._open, self._options, container_id, sandbox, lambda *_: None, self._pulls, None, {})
+
+    def _remove(self, container_id: ContainerId, engine: Engine) -> None:
+        engine.remove(engine_name(self._key, container_id))
+        self._idle_thread(container_id).relay.remove()
+
+    def _on_listed(self, found: dict[ContainerId, _Found]) -> None:
         self._found = found
         self._listed = True
-        self._away = ""
+        self._dispatch_waiting()
+
+    def _dispatch_waiting(self) -> None:
         waiting, self._waiting = self._waiting, []
         for message in waiting:
             self._dispatch(message)
@@ -296,7 +331,7 @@ class DockerContainerizer:
             return
         self._found.pop(container_id, None)
         self._slow_starts.add(container_id)
-        self._begin(container_id, engine_name(self._key, container_id), sandbox, message)
+        self._begin(container_id, sandbox, message)
 
     def _starting_launch(self, container_id: ContainerId) -> LaunchContainer | None:
         container = self._containers.get(container_id)
@@ -304,7 +339,13 @@ class DockerContainerizer:
             return None
         return container.watch.launch
 
-    def _begin(self, container_id: ContainerId, name: str, sandbox: str, launch: LaunchContainer | None) -> _Container:
+    def _begin(
+        self,
+        container_id: ContainerId,
+        sandbox: str,
+        launch: LaunchContainer | None,
+        recovered: EngineState | None = None,
+    ) -> _Container:
         container = _Container(self._recoveries)
         extra = {}
         if launch is not None and launch.executor and self._executor_environment is not None:
@@ -313,9 +354,11 @@ class DockerContainerizer:
         def tell(kind: str, what: Any) -> None:
             self._calls.on_loop(lambda: self._on_watch(container_id, container, kind, what))
 
-        container.watch = ContainerThread(self._open, self._options, name, sandbox, tell, self._pulls, launch, extra)
+        container.watch = ContainerThread(
+            self._open, self._options, container_id, sandbox, tell, self._pulls, launch, extra
+        )
         self._containers[container_id] = container
-        container.watch.begin()
+        container.watch.begin(recovered)
         return container
 
     def _fail(self, container_id: ContainerId, reason: str, text: str) -> None:
@@ -329,7 +372,7 @@ class DockerContainerizer:
             self._outlet.log("log_not_kept", level="warning", container=container_id, text=what)
         if self._containers.get(container_id) is not container or container.exit is not None or container.orphan:
             if kind == "started":  # killed while it was being prepared
-                self._calls.later("remove", lambda engine: engine.remove(what.engine_id))
+                self._calls.later("remove", partial(self._remove, container_id))
             return
         if kind == "started":
             first = container.state is None
@@ -343,15 +386,13 @@ class DockerContainerizer:
                 self._signal(container_id, container)
         elif kind == "failed" and what.reason != "cancelled":
             assert isinstance(what, IsolatorError)
-            name = engine_name(self._key, container_id)
+            if what.reason == "host":  # first, so that the task is not sent here again
+                self._on_checked(str(what))
             # The engine may have created it before the connection was lost.
-            self._calls.later("remove", lambda engine: engine.remove(name))
+            self._calls.later("remove", partial(self._remove, container_id))
             self._fail(container_id, what.reason, str(what))
         elif kind == "ended":
-            self._ended(container, exited_of(container_id, what, container.killed))
-        elif kind == "removed":
-            text = "somebody removed the container from the engine; exit status cannot be known"
-            self._ended(container, ContainerExited(container_id, killed=container.killed, text=text))
+            self._ended(container, replace(what, killed=what.killed or container.killed))
 
     def _ended(self, container: _Container, exited: ContainerExited) -> None:
         if container.timer is not None:
@@ -416,7 +457,7 @@ class DockerContainerizer:
         container.killed = True
         container.deadline_us = deadline_us
         if container.watch is not None:
-            container.watch.killed.set()
+            container.watch.relay.mark_killed()
         if first and grace_us:
             self._signal(container_id, container)
         if container.timer is not None:
@@ -429,8 +470,17 @@ class DockerContainerizer:
             return
         is_time = self._outlet.now_us() >= container.deadline_us
         signal = "SIGKILL" if is_time else container.state.stop_signal or "SIGTERM"
-        engine_id = container.state.engine_id
-        self._calls.later(f"{signal} for {container_id}", lambda engine: engine.kill(engine_id, signal))
+        state = container.state
+
+        def send(engine: Engine) -> None:
+            try:
+                engine.kill(state.engine_id, signal)
+            except EngineError:
+                if is_time:  # a container can outlive its engine
+                    kill_container(state.pid, state.engine_id)
+                raise
+
+        self._calls.later(f"{signal} for {container_id}", send)
 
     def _on_forget(self, message: ForgetContainer) -> None:
         self._reporter.forget(message.container_id)
@@ -442,8 +492,7 @@ class DockerContainerizer:
             return
         del self._containers[message.container_id]
         self._peaks.forget(message.container_id)
-        engine_id = container.state.engine_id if container.state else engine_name(self._key, message.container_id)
-        self._calls.later("remove", lambda engine: engine.remove(engine_id))
+        self._calls.later("remove", partial(self._remove, message.container_id))
 
     # -- recovering and measuring -----------------------------------------------------------------------------------
 
@@ -453,9 +502,9 @@ class DockerContainerizer:
         asked = set(message.container_ids)
         self._peaks.keep_only(asked)
         held, self._found = self._found, {}
-        for container_id, state in held.items():
+        for container_id, earlier in held.items():
             if container_id not in self._containers:
-                self._adopt(container_id, state, container_id in asked and state.has_started)
+                self._adopt(container_id, earlier, container_id in asked)
         for container_id, container in list(self._containers.items()):
             if container.recovery < self._recoveries and container_id not in asked and not container.orphan:
                 self._make_orphan(container_id, container)
@@ -467,22 +516,17 @@ class DockerContainerizer:
         self._reporter.send(ContainersRecovered(tuple(found)))
         self._reporter.repeat_later()
 
-    def _adopt(self, container_id: ContainerId, state: EngineState, wanted: bool) -> None:
-        framework_id = FrameworkId(state.labels.get(FRAMEWORK_LABEL, ""))
-        sandbox = ""
-        try:
-            sandbox = sandbox_of(self._work_dir, framework_id, container_id)
-        except InvalidInput:
-            wanted = False  # not ours, whatever its labels say
-        if not wanted or state.has_ended:
-            container = self._containers[container_id] = _Container(self._recoveries)
+    def _adopt(self, container_id: ContainerId, found: _Found, is_asked_for: bool) -> None:
+        is_wanted = is_asked_for and found.state.has_started and bool(found.sandbox)
+        if is_wanted and found.exit is None:
+            container = self._begin(container_id, found.sandbox, None, found.state)
         else:
-            container = self._begin(container_id, state.engine_id, sandbox, None)
-        container.state = state
-        if not wanted:
+            container = self._containers[container_id] = _Container(self._recoveries)
+        container.state = found.state
+        if not is_wanted:
             self._make_orphan(container_id, container)
-        elif state.has_ended:
-            container.exit = self._peaks.complete(exited_of(container_id, state, killed=False))
+        elif found.exit is not None:
+            container.exit = self._peaks.complete(found.exit)
 
     def _make_orphan(self, container_id: ContainerId, container: _Container) -> None:
         """Remove the container from the engine. Until that completes, it stays tracked and its sandbox is in use."""
@@ -499,6 +543,7 @@ class DockerContainerizer:
 
         def remove(engine: Engine) -> None:
             engine.remove(engine_id)
+            self._idle_thread(container_id).relay.remove()
             self._calls.on_loop(gone)
 
         self._calls.later("remove", remove)
@@ -532,7 +577,7 @@ class DockerContainerizer:
             raise
 
     def _pull_image(self, launch: LaunchContainer) -> None:
-        ContainerThread(self._open, self._options, "", "", lambda *_: None, self._pulls, None, {}).pull_only(launch)
+        self._idle_thread(launch.container_id).pull_only(launch)
 
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,

@@ -1,26 +1,36 @@
 """The Docker Engine API client, and the only module that imports `docker`. Calls block, but not indefinitely.
 
-The podman service (`podman system service`) supports the same calls. An `Engine` is not thread-safe.
+An `Engine` is not thread-safe.
 """
 
 from __future__ import annotations
 
 import contextlib
 import io
+import json
+import re
 import socket
 import threading
+import time
 from collections.abc import Callable, Generator
 from typing import IO, Any, NamedTuple
+from urllib.parse import urlencode, urlsplit
 
 from ...protocol.errors import MesosActorError
 from ..images.logins import Login
+from .relay_process import Events
 from .spec import AGENT_LABEL, EngineState
 
 CALL_TIMEOUT_S = 120
 """Timeout of one call, like kubelet's --runtime-request-timeout. An engine is slow while starting many containers."""
-WAIT_TIMEOUT_S = 3_600
-"""Timeout of one wait for an exit, which is then retried, and of inactivity during a pull, which then fails."""
+PING_TIMEOUT_S = 30
+API_VERSION = "1.41"
+"""The oldest version with all features that we use (Docker 20.10). A newer one is used if the engine demands that."""
+ACTIONS = ("kill", "oom", "die", "stop", "destroy")
+"""The events that tell how a container has ended."""
+MAX_HEADER_BYTES = 16 << 10
 MAX_LISTED = 100_000
+_NO_PROGRAM = re.compile(r'exec: "([^"]*)": (?:executable file not found|stat [^:]*: no such file)')
 
 
 class EngineError(MesosActorError):
@@ -41,6 +51,13 @@ class Exec(NamedTuple):
     """A terminal's bytes; without a terminal, frames of stdout and stderr (Docker Engine API, ContainerAttach)."""
 
 
+class EngineImage(NamedTuple):
+    """An image in the engine's store."""
+
+    image_id: str
+    has_command: bool
+
+
 class ignoring(contextlib.AbstractContextManager[None]):
     """Suppresses an EngineError of one of these kinds."""
 
@@ -56,36 +73,61 @@ def open_engine(url: str = "") -> Engine:
     try:
         return Engine(url)
     except ImportError:
-        raise EngineError("away", "the package 'docker' is missing: pip install 'mesos-actor[docker]'") from None
+        raise EngineError("refused", "the package 'docker' is missing: pip install 'mesos-actor[docker]'") from None
+
+
+def _first_cause(error: BaseException) -> str:
+    """The system's own words, without the exceptions that the HTTP libraries have wrapped around them."""
+    while error.__context__ is not None:
+        error = error.__context__
+    return str(getattr(error, "strerror", None) or error)
+
+
+def _version_numbers(version: str) -> tuple[int, ...]:
+    return tuple(map(int, version.split(".")))
 
 
 class Engine:
-    """A connection to the engine. Every method may raise EngineError."""
+    """A connection to the engine. Every method may raise EngineError.
+
+    The API's version is agreed at the first call. The engine may be upgraded at any time, so do not keep an Engine.
+    """
 
     def __init__(self, url: str = "") -> None:
         import docker
         import docker.errors
         import docker.utils
         import requests
+        import urllib3
 
         self._errors = docker.errors
         self._failures: tuple[type[Exception], ...] = (
             docker.errors.DockerException,
             requests.RequestException,
+            urllib3.exceptions.HTTPError,
             OSError,
         )
         options: Any = {"base_url": url} if url else docker.utils.kwargs_from_env()
         try:
-            # The oldest API version with all features we use. Without a version, the constructor queries the engine.
-            self._api: Any = docker.APIClient(version="1.41", timeout=CALL_TIMEOUT_S, **options)
+            # Without a version, the constructor queries the engine.
+            self._api: Any = docker.APIClient(version=API_VERSION, timeout=CALL_TIMEOUT_S, **options)
             self._api.trust_env = False  # no ~/.netrc, no proxy: it would be read for every call
         except self._failures as error:
-            raise EngineError("away", f"{url or 'DOCKER_HOST'!s}: {error}") from None
+            raise EngineError("refused", f"{url or 'DOCKER_HOST'!s}: {error}") from None
+        self._address = urlsplit(str(docker.utils.parse_host(options.get("base_url"), tls=bool(options.get("tls")))))
+        if self._address.scheme not in ("http+unix", "http"):  # a relay takes over plain sockets
+            raise EngineError("refused", "DOCKER_HOST: TLS and ssh are not supported; name the engine's Unix socket")
+        self._has_version = False
 
     def close(self) -> None:
         self._api.close()
 
     def _call(self, call: Callable[[], Any]) -> Any:
+        if not self._has_version:
+            self.ping()
+        return self._convert_errors(call)
+
+    def _convert_errors(self, call: Callable[[], Any]) -> Any:
         try:
             return call()
         except self._errors.ImageNotFound as error:
@@ -96,15 +138,50 @@ class Engine:
             status = getattr(error.response, "status_code", 0)
             raise EngineError("conflict" if status == 409 else "refused", self._text(error)) from None
         except self._failures as error:
-            raise EngineError("away", f"the engine cannot be reached: {error}") from None
+            raise EngineError("away", f"the engine cannot be reached: {_first_cause(error)}") from None
 
     @staticmethod
     def _text(error: Any) -> str:
         return str(error.explanation or error)[:2_000]
 
     def ping(self) -> str:
-        """Return the engine's version."""
-        return str(self._call(self._api.version).get("Version", ""))
+        """Agree on the API's version, and return the engine's own version."""
+        # The package leaves the socket of a failed connection to the garbage collector, so they would pile up.
+        self._convert_errors(self._connect).close()
+
+        url = self._api._url("/version", versioned_api=False)
+        found = self._convert_errors(lambda: self._api._result(self._api.get(url, timeout=PING_TIMEOUT_S), json=True))
+        if _version_numbers(found["ApiVersion"]) < _version_numbers(API_VERSION):
+            raise EngineError("refused", f"Docker Engine {found['Version']} is too old; install 20.10 or newer")
+
+        self._api._version = max(API_VERSION, found.get("MinAPIVersion") or API_VERSION, key=_version_numbers)
+        self._has_version = True
+        return str(found["Version"])
+
+    def has_live_restore(self) -> bool:
+        """Whether the engine leaves its containers running when it shuts down."""
+        return bool(self._call(self._api.info).get("LiveRestoreEnabled"))
+
+    def inspect_image(self, name: str) -> EngineImage:
+        found = self._call(lambda: self._api.inspect_image(name))
+        config = found.get("Config") or {}
+        return EngineImage(found["Id"], bool(config.get("Cmd") or config.get("Entrypoint")))
+
+    def read_files(self, engine_id: str, read: Callable[[IO[bytes]], bytes]) -> bytes:
+        """Return what `read` makes of a tar stream of the container's files."""
+
+        def export() -> bytes:
+            with self._api._get(self._api._url("/containers/{0}/export", engine_id), stream=True) as response:
+                self._api._raise_for_status(response)
+                return read(response.raw)
+
+        return bytes(self._call(export))
+
+    def commit_with(self, engine_id: str, archive: bytes, name: str) -> None:
+        """Unpack a tar archive in the container, and save the container as the image `name`."""
+        repository, _, tag = name.rpartition(":")
+        self._call(lambda: self._api.put_archive(engine_id, "/", archive))
+        self._call(lambda: self._api.commit(engine_id, repository, tag))
 
     def has_image(self, name: str) -> bool:
         with ignoring("image", "missing"):
@@ -150,12 +227,17 @@ class Engine:
         return str(self._call(lambda: self._api.create_container_from_config(parameters, name))["Id"])
 
     def start(self, engine_id: str) -> None:
-        self._call(lambda: self._api.start(engine_id))
+        try:
+            self._call(lambda: self._api.start(engine_id))
+        except EngineError as error:
+            if missing := _NO_PROGRAM.search(str(error)):
+                raise EngineError("refused", f"no such program: {missing[1]!r}") from None
+            raise
 
     def update(self, engine_id: str, limits: dict[str, Any]) -> None:
         """Change the limits of a running container."""
         # The package's update method does not support all of these limits.
-        url = self._api._url("/containers/{0}/update", engine_id)
+        url = self._call(lambda: self._api._url("/containers/{0}/update", engine_id))
         self._call(lambda: self._api._result(self._api._post_json(url, data=limits), json=True))
 
     def inspect(self, engine_id: str) -> EngineState:
@@ -180,10 +262,10 @@ class Engine:
         found = self._call(lambda: self._api.containers(all=True, limit=MAX_LISTED, filters=wanted))
         return [str(entry["Id"]) for entry in found]
 
-    def follow(self, engine_id: str, stream: str) -> Generator[bytes, None, None]:
-        """Stream `stdout` or `stderr` from the beginning until the container exits."""
-        chosen = {"stdout": stream == "stdout", "stderr": stream == "stderr"}
-        pieces = self._call(lambda: self._api.logs(engine_id, stream=True, follow=True, **chosen))
+    def read_log(self, engine_id: str, stream: str, since_s: float, until_s: float) -> Generator[bytes, None, None]:
+        """Yield the entries that the engine's log has of `stdout` or `stderr` between two Unix times."""
+        chosen = {"stdout": stream == "stdout", "stderr": stream == "stderr", "since": since_s, "until": until_s}
+        pieces = self._call(lambda: self._api.logs(engine_id, stream=True, follow=False, **chosen))
         try:
             while (piece := self._call(lambda: next(pieces, None))) is not None:
                 yield piece
@@ -191,10 +273,49 @@ class Engine:
             with contextlib.suppress(AttributeError, OSError):  # a finished stream has no socket to close
                 pieces.close()
 
-    def wait(self, engine_id: str) -> None:
-        """Block until the container exits, or for WAIT_TIMEOUT_S."""
-        with ignoring("missing"):
-            self._call(lambda: self._api.wait(engine_id, timeout=WAIT_TIMEOUT_S))
+    def attach(self, engine_id: str) -> socket.socket:
+        """Return a socket with the frames of all output from now on."""
+        return self._open_stream("POST", f"/containers/{engine_id}/attach?stream=1&stdout=1&stderr=1")
+
+    def open_events(self, engine_id: str, until_s: float | None = None) -> socket.socket:
+        """Return a socket with the container's ACTIONS as lines of JSON, beginning with those of the recent past."""
+        query = {"since": "1", "filters": json.dumps({"container": [engine_id], "event": ACTIONS})}
+        if until_s is not None:
+            query["until"] = f"{until_s:.9f}"
+        return self._open_stream("GET", f"/events?{urlencode(query)}")
+
+    def recent_actions(self, engine_id: str) -> set[str]:
+        """Return those of the container's ACTIONS that the engine still remembers."""
+        events = Events()
+        with self.open_events(engine_id, time.time()) as connection, connection.makefile("rb") as stream:
+            connection.settimeout(CALL_TIMEOUT_S)
+            events.feed(self._call(stream.read))
+        return events.actions
+
+    def _open_stream(self, method: str, target: str) -> socket.socket:
+        """Send a request, and return its socket at the first byte of the body, for another process to read. The package
+        cannot do that, because it reads ahead. With HTTP/1.0 the body is not chunked."""
+
+        def request() -> socket.socket:
+            with self._connect() as connection:
+                connection.sendall(f"{method} /v{self._api.api_version}{target} HTTP/1.0\r\n\r\n".encode())
+                status = _read_status(connection)
+                if status != "200":
+                    kind = "missing" if status == "404" else "refused"
+                    raise EngineError(kind, connection.recv(2_000).decode(errors="replace").strip())
+                connection.settimeout(None)
+                return connection.dup()
+
+        stream: socket.socket = self._call(request)
+        return stream
+
+    def _connect(self) -> socket.socket:
+        if self._address.scheme == "http":
+            return socket.create_connection((self._address.hostname, self._address.port or 0), CALL_TIMEOUT_S)
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(CALL_TIMEOUT_S)
+            connection.connect(self._api._custom_adapter.socket_path)
+            return connection.dup()
 
     def kill(self, engine_id: str, signal: str) -> None:
         with ignoring("missing", "conflict"):  # the container has already exited
@@ -228,3 +349,14 @@ class Engine:
     def resize_exec(self, exec_id: str, rows: int, columns: int) -> None:
         """Set the size of the command's terminal."""
         self._call(lambda: self._api.exec_resize(exec_id, rows, columns))
+
+
+def _read_status(connection: socket.socket) -> str:
+    """Read a response's header and not a byte more, and return the status code. Raises OSError."""
+    header = b""
+    while not header.endswith(b"\r\n\r\n"):
+        byte = connection.recv(1)
+        if not byte or len(header) > MAX_HEADER_BYTES:
+            raise ConnectionError("its answer is incomplete")
+        header += byte
+    return header.partition(b" ")[2][:3].decode(errors="replace")

@@ -196,6 +196,11 @@ def engine_name(key: str, container_id: ContainerId) -> str:
     return f"mesos-actor-{_UNSAFE('-', container_id)[:MAX_NAME]}-{digest}"
 
 
+def labels_of(launch: LaunchContainer, key: str) -> dict[str, str]:
+    """The labels by which a restarted agent finds the launch's container."""
+    return {CONTAINER_LABEL: launch.container_id, FRAMEWORK_LABEL: launch.framework_id, AGENT_LABEL: key}
+
+
 def spec_of(command: Command) -> ContainerSpec:
     """The command's container spec. Raises CommandError if it does not describe a Docker container."""
     spec = command.container
@@ -279,7 +284,7 @@ def create_parameters(
     body: dict[str, Any] = {
         "Image": image,
         "Env": [f"{name}={value}" for name, value in env.items()],
-        "Labels": {CONTAINER_LABEL: launch.container_id, FRAMEWORK_LABEL: launch.framework_id, AGENT_LABEL: key},
+        "Labels": labels_of(launch, key),
         "HostConfig": host,
         "OpenStdin": False,
         "Tty": False,

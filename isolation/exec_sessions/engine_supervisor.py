@@ -22,6 +22,7 @@ from typing import Any
 
 from ...protocol.messages.exec_sessions import CHUNK_BYTES
 from ..docker.engine import CALL_TIMEOUT_S, Engine, EngineError
+from ..docker.processes import is_in_container
 from ..launcher.process_tree import stat_of
 
 HEADER_BYTES = 8
@@ -54,7 +55,7 @@ class _Session:
         self._pid = 0
         container = engine.inspect(plan["name"])
         self._engine_id = container.engine_id
-        if not self._is_in_container(container.pid) or not _may_signal(container.pid):
+        if not is_in_container(container.pid, self._engine_id) or not _may_signal(container.pid):
             raise EngineError("refused", "the agent could not end the command; run it as root on the engine's host")
         if self._has_terminal:
             tty.setraw(0, termios.TCSANOW)  # the engine's terminal does the echoing and the line editing
@@ -91,19 +92,17 @@ class _Session:
 
     def _signal(self, number: int) -> None:
         with contextlib.suppress(ProcessLookupError):
-            if self._is_in_container(self._pid):
+            if is_in_container(self._pid, self._engine_id):
                 os.killpg(self._pid, number)
-
-    def _is_in_container(self, pid: int) -> bool:
-        try:
-            return self._engine_id in Path(f"/proc/{pid}/cgroup").read_text()
-        except OSError:
-            return False
 
     def _kill_session(self) -> None:
         """The engine makes the command a session leader, so the session id also finds a shell's jobs."""
         for pid in (int(path.name) for path in Path("/proc").glob("[0-9]*")) if self._pid else ():
-            if (stat := stat_of(pid)) is not None and stat.session == self._pid and self._is_in_container(pid):
+            if (
+                (stat := stat_of(pid)) is not None
+                and stat.session == self._pid
+                and is_in_container(pid, self._engine_id)
+            ):
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(os.getpgid(pid), signal.SIGKILL)
 

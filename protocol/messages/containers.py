@@ -195,7 +195,7 @@ class ImageFacts(Value, frozen=True):
 
 
 class ContainerStarted(Message, frozen=True):
-    """The command runs as this process."""
+    """The command runs as this process. Docker Engine tells the pid 0 if the command has ended already."""
 
     container_id: ContainerId
     pid: int

@@ -272,7 +272,7 @@ def test_usage_tells_of_running_containers_only(bench: Bench, make_launch: Launc
 
     usage = bench.expect(ContainerUsage)
     assert (usage.operation_id, [u.container_id for u in usage.usages]) == ("m", [A])
-    assert usage.usages[0].processes == 1
+    assert usage.usages[0].processes == 1 + getattr(bench, "helper_processes", 0)
     assert usage.usages[0].rss_bytes > 0
 
 

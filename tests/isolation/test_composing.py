@@ -139,7 +139,7 @@ def test_docker_is_refused_at_start_where_no_engine_answers(tmp_path: Path, monk
     with pytest.raises(ConfigError) as caught:
         containerizers.find("docker")(config)
     assert str(caught.value) == (
-        "containerizers: 'docker' needs Docker Engine or podman's service: the engine cannot be reached: pretended; "
+        "containerizers: 'docker' needs Docker Engine: the engine cannot be reached: pretended; "
         "start it, say by DOCKER_HOST where it listens, or leave 'docker' out"
     )
 

@@ -56,8 +56,8 @@ def test_only_the_whole_run_installs_what_python_lacks(tmp_path: Path, options: 
 def test_the_first_line_says_what_root_installs(tmp_path: Path) -> None:
     output = run_as_root_on_an_empty_system(tmp_path, "--isolation")
 
-    assert "installs with apt-get if missing: QEMU, podman" in output.splitlines()[0]
-    assert "podman" in (tmp_path / "apt-calls").read_text()
+    assert "installs with apt-get if missing: QEMU, nftables" in output.splitlines()[0]
+    assert "iptables" in (tmp_path / "apt-calls").read_text()
 
 
 @pytest.mark.parametrize("options", [("--no-install", "--isolation"), ("--isolation", "--no-install", "-x")])

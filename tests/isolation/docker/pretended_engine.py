@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
+import socket
 import threading
-from collections.abc import Generator
 from typing import IO, Any
 
 from mesos_actor.isolation.docker.engine import Engine, EngineError
 from mesos_actor.isolation.docker.spec import AGENT_LABEL, EngineState
 from mesos_actor.isolation.images.logins import Login
-from tests.patience import PATIENCE_S
 
 TERM, KILL = 15, 9
 
@@ -23,12 +24,31 @@ class PretendedContainer:
         self.exit_code = 0
         self.oom = False
         self.signals: list[str] = []
-        self.output: dict[str, bytes] = {"stdout": b"", "stderr": b""}
         self.ended = threading.Event()
+        self.output: socket.socket | None = None
+        self.events: socket.socket | None = None
+
+    def say(self, stdout: bytes, stderr: bytes) -> None:
+        for number, data in ((1, stdout), (2, stderr)):
+            _send(self.output, bytes((number, 0, 0, 0)) + len(data).to_bytes(4) + data)
 
     def end(self, exit_code: int, oom: bool = False) -> None:
         self.status, self.exit_code, self.oom = "exited", exit_code, oom
+        self.hang_up(("oom", "die") if oom else ("die",))
+
+    def hang_up(self, actions: tuple[str, ...]) -> None:
         self.ended.set()
+        for action in actions:
+            event = {"Action": action, "Actor": {"Attributes": {"exitCode": str(self.exit_code)}}}
+            _send(self.events, json.dumps(event).encode() + b"\n")
+        for connection in filter(None, (self.output, self.events)):
+            connection.close()
+
+
+def _send(connection: socket.socket | None, data: bytes) -> None:
+    if connection is not None:
+        with contextlib.suppress(OSError):  # either side has hung up
+            connection.sendall(data)
 
 
 class PretendedEngine(Engine):
@@ -44,12 +64,6 @@ class PretendedEngine(Engine):
         self.pulled: list[str] = []
         self.loaded: list[bytes] = []
         self.away = False
-        self.hasty = False
-        """A log that is followed ends before the container's last word (as podman's)."""
-        self.says = {"stdout": b"", "stderr": b""}
-        """What a container says: two bytes at once, the rest at its end."""
-        self.followed: list[str] = []
-        """The streams that were asked for while their container ran."""
         self._lock = threading.Lock()
         self._number = 0
 
@@ -99,7 +113,7 @@ class PretendedEngine(Engine):
             if any(container.name == name for container in self.containers.values()):
                 raise EngineError("conflict", f"the name {name} is taken")
             self._number += 1
-            engine_id = f"e{self._number}"
+            engine_id = f"pretended-{self._number}"
             self.containers[engine_id] = PretendedContainer(engine_id, name, parameters)
         return engine_id
 
@@ -108,7 +122,6 @@ class PretendedEngine(Engine):
         argv = container.parameters.get("Cmd", ["true"])
         if argv[0] == "no-such-program":
             raise EngineError("refused", "no such program: 'no-such-program'")
-        container.output = dict(self.says)
         container.status = "running"
         if argv[0] in ("true", "false"):
             container.end(int(argv[0] == "false"))
@@ -117,7 +130,7 @@ class PretendedEngine(Engine):
         elif argv[0] == "oom":
             container.end(128 + KILL, oom=True)
         elif argv[0] == "echo":
-            container.output = {"stdout": argv[1].encode(), "stderr": b"err"}
+            container.say(argv[1].encode(), b"err")
             container.end(0)
 
     def update(self, engine_id: str, limits: dict[str, Any]) -> None:
@@ -135,20 +148,15 @@ class PretendedEngine(Engine):
         with self._lock:
             return [c.engine_id for c in self.containers.values() if c.parameters["Labels"][AGENT_LABEL] == key]
 
-    def follow(self, engine_id: str, stream: str) -> Generator[bytes, None, None]:
+    def attach(self, engine_id: str) -> socket.socket:
         container = self._get(engine_id)
-        is_followed = not container.ended.is_set()
-        if is_followed:
-            self.followed.append(stream)
-        yield container.output[stream][:2]
-        container.ended.wait(PATIENCE_S)
-        if self.hasty and is_followed:
-            return
-        yield container.output[stream][2:]
+        container.output, theirs = socket.socketpair()
+        return theirs
 
-    def wait(self, engine_id: str) -> None:
-        self._get(engine_id).ended.wait(PATIENCE_S)
-        self._reach()
+    def open_events(self, engine_id: str, until_s: float | None = None) -> socket.socket:
+        container = self._get(engine_id)
+        container.events, theirs = socket.socketpair()
+        return theirs
 
     def kill(self, engine_id: str, signal: str) -> None:
         container = self._get(engine_id)
@@ -165,5 +173,5 @@ class PretendedEngine(Engine):
         with self._lock:
             for key, container in list(self.containers.items()):
                 if engine_id in (key, container.name):
-                    container.ended.set()
+                    container.hang_up(("destroy",))
                     del self.containers[key]

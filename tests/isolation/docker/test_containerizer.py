@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
@@ -15,9 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.isolation.docker import container_thread
-from mesos_actor.isolation.docker import container_thread as docker_watch
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
-from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
 from mesos_actor.isolation.pipeline.fetch import Downloads
 from mesos_actor.isolation.pipeline.helper_process import FetchError
 from mesos_actor.protocol.ids import ContainerId
@@ -124,7 +121,7 @@ def test_forgotten_container_is_removed_from_the_engine(
 ) -> None:
     bench.send(make_launch(A, Command(("true",))))
     bench.expect(ContainerExited, A)
-    assert only(engine).engine_id == "e1"
+    assert only(engine).engine_id == "pretended-1"
     bench.send(ForgetContainer(A))
 
     bench.until(lambda: not engine.containers, "the removal")
@@ -167,81 +164,12 @@ def test_standard_input_arrives_once_and_in_order(  # type: ignore[no-redef]
     assert "containers of type docker have an empty standard input" in answer.error
 
 
-def followed_anew(bench: Any, make_launch: MakeLaunch, engine: PretendedEngine) -> PretendedContainer:
-    """A container that has said `ab` of `abcdef`, and whose agent was started again."""
-    engine.says = {"stdout": b"abcdef", "stderr": b"xy"}
-    bench.send(make_launch(A, Command(("sleep", "1"))))
-    bench.expect(ContainerStarted, A)
-    container = only(engine)
-    for stream, said in (("stdout", "ab"), ("stderr", "xy")):  # it lives on here, and would write them late
-        bench.until(lambda said=said, stream=stream: _holds(bench.sandbox(A) / stream, said), f"the first has {stream}")
-    bench.restart_agent()
-    bench.send(RecoverContainers((A,)))
-    bench.expect(ContainersRecovered)
-    bench.until(lambda: engine.followed.count("stdout") == 2, "the second agent follows")
-    return container
-
-
-def _holds(path: Path, text: str) -> bool:
-    return path.exists() and path.read_text() == text
-
-
-def test_output_is_in_the_sandbox_and_not_doubled_by_a_restart(
-    bench: Any, make_launch: MakeLaunch, engine: PretendedEngine
-) -> None:
-    container = followed_anew(bench, make_launch, engine)
-    container.end(3)
-
-    assert bench.expect(ContainerExited, A) == ContainerExited(A, exit_status=3)
-    assert (bench.sandbox(A) / "stdout").read_bytes() == b"abcdef"
-    assert (bench.sandbox(A) / "stderr").read_bytes() == b"xy"
-
-
 def test_output_is_whole_before_the_exit_is_reported(bench: Any, make_launch: MakeLaunch) -> None:
     bench.send(make_launch(A, Command(("echo", "hello"))))
     bench.expect(ContainerExited, A)
 
     assert (bench.sandbox(A) / "stdout").read_bytes() == b"hello"
     assert (bench.sandbox(A) / "stderr").read_bytes() == b"err"
-
-
-@pytest.mark.parametrize(("bound", "expected"), [(16 << 20, b"abcdef"), (1, b"ab")])
-def test_what_was_said_last_is_read_once_more_unless_it_was_much(
-    bench: Any,
-    make_launch: MakeLaunch,
-    engine: PretendedEngine,
-    monkeypatch: pytest.MonkeyPatch,
-    bound: int,
-    expected: bytes,
-) -> None:
-    monkeypatch.setattr(docker_watch, "READ_AGAIN_BYTES", bound)
-    engine.hasty = True
-    container = followed_anew(bench, make_launch, engine)
-    container.end(0)
-
-    bench.expect(ContainerExited, A)
-    assert (bench.sandbox(A) / "stdout").read_bytes() == expected
-
-
-def test_what_was_moved_to_other_files_counts_as_copied(
-    bench: Any, make_launch: MakeLaunch, engine: PretendedEngine
-) -> None:
-    said = bytes(range(256)) * 64
-    bench.sandbox(A).mkdir(parents=True)
-    (bench.sandbox(A) / "stdout").write_bytes(said)
-    sandbox = open_sandbox(str(bench.sandbox(A)))
-    files = OutputFiles(sandbox, "stdout")
-    files.rotate(4_096, 2)
-    engine.says = {"stdout": said + b"and more", "stderr": b""}
-
-    bench.send(make_launch(A, Command(("x",))))
-    bench.expect(ContainerStarted, A)
-    only(engine).end(0)
-    bench.expect(ContainerExited, A)
-
-    assert files.read(len(said), 100).data == b"and more"
-    assert files.read(0, 0).size_bytes == len(said) + 8
-    os.close(sandbox)
 
 
 def test_output_is_never_written_through_a_link_that_the_task_made(
@@ -304,6 +232,7 @@ def test_oom_is_reported(bench: Any, make_launch: MakeLaunch) -> None:
         (ContainerSpec("nowhere", "docker"), "fetch", "image: manifest for docker.io/library/nowhere:latest not found"),
         (ContainerSpec("remote", "docker", pull="never"), "fetch", "is not on this host, and 'pull' is 'never'"),
         (ContainerSpec("oci:/x"), "spawn", "Docker Engine loads docker-archive: tarballs only"),
+        (ContainerSpec("mesos-actor.invalid/team-image:1"), "fetch", "is the agent's own"),
         (ContainerSpec(), "spawn", "container.image: is empty"),
         (ContainerSpec("docker-archive:/nothing"), "spawn", "/nothing: cannot open: No such file"),
         (ContainerSpec("docker-archive:x"), "spawn", "x in the task's sandbox: cannot open: No such file"),
@@ -435,25 +364,9 @@ def test_engine_that_is_away_fails_launches_and_is_asked_again(
 
     failed = bench.expect(ContainerFailed, B)
     assert "the engine cannot be reached" in failed.text
-    assert "start it" in failed.text
+    assert failed.reason == "host"
     engine.away = False
     assert [c.container_id for c in bench.expect(ContainersRecovered).containers] == [A]
-
-
-def test_engine_that_goes_away_while_a_container_runs_is_waited_for(
-    bench: Any, make_launch: MakeLaunch, engine: PretendedEngine
-) -> None:
-    bench.send(make_launch(A, Command(("sleep", "1"))))
-    bench.expect(ContainerStarted, A)
-    container = only(engine)
-    engine.away = True
-    container.end(7)
-    bench.send(make_launch(B, Command(("true",))))
-    bench.expect(ContainerFailed, B)
-    assert bench.inbox.take(ContainerExited, A) is None
-    engine.away = False
-
-    assert bench.expect(ContainerExited, A).exit_status == 7
 
 
 def test_container_that_somebody_else_removed_is_told_as_unknown(
@@ -475,7 +388,7 @@ def test_containers_of_another_agent_are_left_alone(bench: Any, engine: Pretende
     bench.send(RecoverContainers(()))
     bench.expect(ContainersRecovered)
 
-    assert list(engine.containers) == ["e1"]
+    assert list(engine.containers) == ["pretended-1"]
 
 
 def test_container_that_was_made_but_never_started_is_removed(

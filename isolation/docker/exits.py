@@ -1,0 +1,56 @@
+"""Finds out how a Docker container has ended.
+
+An engine that shuts down sends SIGTERM to its containers, and afterwards shows their exit codes like any others. A
+program that saves its state and exits with 0 would look finished. So an exit code counts only with evidence that the
+engine has not stopped the container. Without such evidence the status is unknown, and the task counts as lost.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import ContainerExited
+from .engine import Engine
+from .relay import RelayReport
+from .spec import EngineState, exited_of
+
+STOPPED = "Docker Engine has stopped the container"
+REMOVED = "somebody removed the container from the engine"
+UNSEEN = "the container has ended while Docker Engine or the agent was away"
+NO_EXIT_CODE = 255
+"""What a restarted engine shows for a container that has vanished."""
+
+
+def reported_exit(container_id: ContainerId, state: EngineState, report: RelayReport) -> ContainerExited | None:
+    """Return the exit that the relay has seen; None if the relay has ended first. `state` may be an earlier one."""
+    if "stop" in report.actions:
+        return ContainerExited(container_id, text=STOPPED)
+    if "destroy" in report.actions:
+        return ContainerExited(container_id, text=REMOVED)
+    if report.exit_code is None:
+        return None
+
+    ended = replace(state, exit_code=report.exit_code, oom="oom" in report.actions)
+    exited = exited_of(container_id, ended, killed=False)
+    if not report.dropped_bytes:
+        return exited
+
+    # The program got no error for these writes, so its success says nothing about its output.
+    text = f"{report.dropped_bytes:,} bytes of its output could not be written: {report.error}"
+    if exited.exit_status == 0:
+        return ContainerExited(container_id, text=text)
+    return replace(exited, text="; ".join(filter(None, (exited.text, text))))
+
+
+def unreported_exit(container_id: ContainerId, state: EngineState, engine: Engine) -> ContainerExited:
+    """Return the exit of an ended container that had no relay at its end. Raises EngineError."""
+    actions = engine.recent_actions(state.engine_id)
+    if actions & {"kill", "stop"}:
+        return ContainerExited(container_id, text=STOPPED)
+
+    # An engine remembers no events from before its own start.
+    is_own_end = "die" in actions or engine.has_live_restore()
+    if is_own_end and state.exit_code != NO_EXIT_CODE:
+        return exited_of(container_id, state, killed=False)
+    return ContainerExited(container_id, text=UNSEEN)

@@ -1,0 +1,172 @@
+"""The agent's side of a container's relay (relay_process.py): starts the relay, waits for it, and reads its report.
+
+A relay holds a lock on its report's file, so a restarted agent can wait for a relay that is not its child.
+
+A container can be without a relay: if 0.4.0 has started the container, if the container has outlived its engine, or if
+somebody has killed the relay. The output of that time comes from the engine's log, and a line in `stderr` says so.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import stat
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Collection, Sequence
+from contextlib import ExitStack, suppress
+from itertools import islice
+from pathlib import Path
+from typing import BinaryIO
+
+import msgspec
+
+from ..inside import closed_after
+from ..output.files import STREAMS, open_sandbox
+from . import relay_process
+from .engine import Engine, ignoring
+
+RELAYS_DIRECTORY = "docker_relays"
+OVERLAP_S = 0.05
+"""A file's time is coarse, so the log's entries from this long after that time may be in the file already."""
+MAX_OVERLAP_ENTRIES = 1_000
+GAP_NOTE = (
+    b"mesos-actor: the connection to this container was interrupted. The output of that time comes from Docker Engine's"
+    b" log, and may be incomplete or repeated.\n"
+)
+
+
+class RelayReport(msgspec.Struct, frozen=True):
+    """What a relay has seen. A later release reads this, so fields may only be added."""
+
+    actions: frozenset[str] = frozenset()
+    """The names of the container's events."""
+    exit_code: int | None = None
+    """None if the relay has not seen the container's end."""
+    detached_s: float = 0.0
+    """The Unix time at which the output's connection ended; 0 if there is no report."""
+    dropped_bytes: int = 0
+    error: str = ""
+    """Why `dropped_bytes` of output could not be written."""
+
+
+def remove_other_reports(work_dir: Path, names: Collection[str]) -> None:
+    """Remove the files of all relays but those of the containers with these names in the engine."""
+    for path in (work_dir / RELAYS_DIRECTORY).glob("*"):
+        if path.stem not in names:
+            with suppress(OSError):  # the next start tries again
+                path.unlink()
+
+
+class Relay:
+    """The relay of the container with `name` in the engine. `warn` is told why output is not kept."""
+
+    def __init__(self, work_dir: Path, name: str, warn: Callable[[str], None]) -> None:
+        self._report = work_dir / RELAYS_DIRECTORY / f"{name}.json"
+        self._kill_marker = self._report.with_suffix(".killed")
+        self._warn = warn
+        self._process: subprocess.Popen[bytes] | None = None
+
+    def start(self, engine: Engine, engine_id: str, sandbox: str, previous: RelayReport | None = None) -> None:
+        """Start a relay. `previous`: the last report, if the container runs already. Raises EngineError, OSError."""
+        with ExitStack() as stack:
+            events = stack.enter_context(engine.open_events(engine_id))
+            output = stack.enter_context(engine.attach(engine_id))
+            if previous is not None:
+                self.fill_gap(engine, engine_id, sandbox, previous)
+            files = [stack.enter_context(self._open_stream(sandbox, stream)) for stream in STREAMS]
+            report = stack.enter_context(self._report.open("wb"))
+            fcntl.flock(report, fcntl.LOCK_EX)
+
+            descriptors = [report.fileno(), output.fileno(), events.fileno(), *(file.fileno() for file in files)]
+            self._process = subprocess.Popen(
+                [sys.executable, "-I", "-S", relay_process.__file__, self._kill_marker, *map(str, descriptors)],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                pass_fds=descriptors,
+                cwd="/",
+                env={},
+                start_new_session=True,
+            )
+
+    def wait(self) -> RelayReport:
+        """Block while a relay runs, and return its report; an empty one if it has left none."""
+        if self._process is not None:
+            self._process.wait()
+        try:
+            with self._report.open("rb") as report:
+                fcntl.flock(report, fcntl.LOCK_SH)
+                return msgspec.json.decode(report.read(), type=RelayReport)
+        except (FileNotFoundError, msgspec.DecodeError):
+            return RelayReport()
+
+    def abort(self) -> None:
+        """End the relay of a container whose start has failed."""
+        if self._process is not None:
+            self._process.kill()
+            self._process.wait()
+
+    def mark_killed(self) -> None:
+        """Record that the agent itself ends the container, for the relay and for a restarted agent."""
+        with suppress(OSError):  # a full disk must not prevent the kill, which the agent's task record has too
+            self._kill_marker.touch()
+
+    def is_marked_killed(self) -> bool:
+        """Whether this agent or an earlier one has called `mark_killed`."""
+        return self._kill_marker.exists()
+
+    def remove(self) -> None:
+        """Remove the relay's files."""
+        for path in (self._report, self._kill_marker):
+            with suppress(OSError):  # the next start tries again
+                path.unlink()
+
+    def fill_gap(self, engine: Engine, engine_id: str, sandbox: str, previous: RelayReport) -> None:
+        """Append what the engine has logged since the last relay. Raises EngineError."""
+        until_s = time.time()
+        for stream in STREAMS:
+            try:
+                with self._open_stream(sandbox, stream) as file:
+                    found = os.fstat(file.fileno())
+                    since_s = max(previous.detached_s, found.st_mtime if found.st_size else 1.0)
+                    with ignoring("refused"):  # the engine keeps no log
+                        overlap = engine.read_log(engine_id, stream, since_s, min(until_s, since_s + OVERLAP_S))
+                        known = _count_known_entries(file, list(islice(overlap, MAX_OVERLAP_ENTRIES)))
+                        file.writelines(islice(engine.read_log(engine_id, stream, since_s, until_s), known, None))
+                    if stream == "stderr":
+                        file.write(GAP_NOTE)
+            except OSError as error:
+                self._warn(f"{stream}: {error.strerror}")
+
+    def _open_stream(self, sandbox: str, stream: str) -> BinaryIO:
+        """Open a stream's file for appending. If the task has replaced that file, its output is discarded."""
+        flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK | os.O_NOCTTY | os.O_NOFOLLOW
+        try:
+            with (
+                closed_after(open_sandbox(sandbox)) as directory,
+                closed_after(os.open(stream, flags, 0o644, dir_fd=directory)) as descriptor,
+            ):
+                found = os.fstat(descriptor)
+                if stat.S_ISREG(found.st_mode) and found.st_nlink == 1:
+                    return os.fdopen(os.dup(descriptor), "ab")
+        except OSError as error:
+            if error.errno not in (errno.ELOOP, errno.EISDIR, errno.ENXIO, errno.EACCES, errno.ETXTBSY):
+                raise
+        self._warn(f"{stream}: it is not a file any more")
+        return Path(os.devnull).open("r+b")
+
+
+def _count_known_entries(file: BinaryIO, entries: Sequence[bytes]) -> int:
+    """The largest number of leading entries with which the file ends."""
+    joined = memoryview(b"".join(entries))
+    size_bytes = os.fstat(file.fileno()).st_size
+    tail = os.pread(file.fileno(), len(joined), max(0, size_bytes - len(joined)))
+
+    count = len(entries)
+    while not tail.endswith(joined):
+        count -= 1
+        joined = joined[: len(joined) - len(entries[count])]
+    return count

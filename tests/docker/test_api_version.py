@@ -1,0 +1,46 @@
+"""The choice of the API's version. A real engine has only one range of versions, so a server pretends others."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from mesos_actor.isolation.docker.engine import Engine, EngineError
+
+
+@contextmanager
+def engine_with(oldest: str, newest: str, paths: list[str]) -> Iterator[Engine]:
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            paths.append(self.path)
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(json.dumps({"Version": "N", "MinAPIVersion": oldest, "ApiVersion": newest}).encode())
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            with closing(Engine(f"tcp://127.0.0.1:{server.server_port}")) as engine:
+                yield engine
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.parametrize(("oldest", "used"), [("1.9", "1.41"), ("1.24", "1.41"), ("1.44", "1.44")])
+def test_every_request_has_a_version_that_the_engine_takes(oldest: str, used: str) -> None:
+    paths: list[str] = []
+    with engine_with(oldest, "1.52", paths) as engine:
+        engine.open_events("c").close()
+        engine.has_image("app")
+
+    assert [path.split("/")[1] for path in paths] == ["version", f"v{used}", f"v{used}"]
+
+
+def test_an_engine_that_is_too_old_is_refused() -> None:
+    with engine_with("1.12", "1.40", []) as engine, pytest.raises(EngineError, match="is too old"):
+        engine.ping()

@@ -33,6 +33,7 @@ from ..protocol.messages.containers import (
     CollectGarbage,
     ContainerFailed,
     ContainersRecovered,
+    FetchState,
     GarbageCollected,
     RecoverContainers,
     ReportCondition,
@@ -428,10 +429,19 @@ class Agent(Actor):
 
     @handles(ReportSlowStarts, sender=Sender.PORT)
     def on_report_slow_starts(self, ctx: Context, _sender: Address, message: ReportSlowStarts) -> None:
-        """A containerizer reports the starts that hang. Unlike a condition, they concern only their own jobs."""
-        known = {slow.text for slow in self._slow_containers.get(message.source, ())}
-        for text in sorted({slow.text for slow in message.containers} - known):
-            ctx.warn("start_hangs", text=text)
+        """A containerizer reports its slow starts. Unlike a condition, they concern only their own jobs."""
+        # The text of a fetch changes with its progress, so only a change of its state is logged.
+        known = {(slow.container_id, slow.fetch or slow.text) for slow in self._slow_containers.get(message.source, ())}
+        news = (slow for slow in message.containers if (slow.container_id, slow.fetch or slow.text) not in known)
+        for text, fetch in sorted({(slow.text, slow.fetch) for slow in news}):
+            if fetch is FetchState.ADVANCING:
+                ctx.log("fetching", text=text)
+            else:
+                ctx.warn("start_hangs", text=text)
+
+        for slow in message.containers:
+            if slow.fetch:
+                self.executors.await_fetch(ctx, slow.container_id)
 
         self._slow_containers[message.source] = message.containers
         self._report_conditions(ctx)

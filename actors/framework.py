@@ -236,6 +236,15 @@ class Framework(Callbacks):
             status: The task's new state, with its cause.
         """
 
+    def on_fetching(self, task_ids: Sequence[TaskId], text: str, is_advancing: bool) -> None:
+        """Tasks have waited some seconds for their image, a download or their workdir. Repeated while they wait.
+
+        Args:
+            task_ids: The tasks, which are on one host and still STAGING.
+            text: The progress, such as `pulling the image web:3: 12.0 of 80.5 MiB`.
+            is_advancing: Whether bytes arrive. If not, the host keeps trying for `fetcher_stall_timeout`.
+        """
+
     def on_operation(self, result: OperationResult) -> None:
         """Called with the result of an operation that has an id. Reason `unknown`: the connection broke meanwhile.
         If a resource operation has taken effect, that is reported at least once, even after `unknown` or a restart.

@@ -26,7 +26,8 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     refused. (Mesos: --image_gc_config)"""
     fetcher_cache_bytes: int = 2 << 30
     """Disk limit for cached downloads, at most 1/20 of the file system. (Mesos: --fetcher_cache_size, 2 GB)"""
-    fetcher_stall_timeout_ms: int = 60_000
-    """A download fails when its server sends nothing for this long. (Mesos: --fetcher_stall_timeout, 1 min)"""
+    fetcher_stall_timeout_ms: int = 600_000
+    """A pull, a download or a workdir fails when it has made no progress for this long.
+    (Mesos: --fetcher_stall_timeout, 1 min)"""
     max_reused_containers: int = 64
     """How many containers are kept for the next short task of the same job. 0: every task gets a new container."""

@@ -223,6 +223,12 @@ class Executors:
         if (executor := self._workload.shrinking.pop(ContainerId(name), None)) is not None:
             self.resize(ctx, executor)
 
+    def await_fetch(self, ctx: Context, container_id: ContainerId) -> None:
+        """Put off the registration's deadline of an executor whose image or files are on their way."""
+        executor = self._workload.containers.get(container_id)
+        if isinstance(executor, Executor) and executor.is_fetching and not executor.registered:
+            self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms + IMAGE_PULL_MS)
+
     def await_registration(self, ctx: Context, executor: Executor, timeout_ms: int) -> None:
         """Terminate the executor unless it registers within `timeout_ms`."""
         ctx.set_timer(REGISTRATION_TIMER + executor.container_id, timeout_ms * 1_000)

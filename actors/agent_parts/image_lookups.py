@@ -24,8 +24,7 @@ class ImageLookups:
     @handles(LookUpImage, sender=Sender.LEADER)
     def on_look_up(self, ctx: Context, sender: Address, message: LookUpImage) -> None:
         self._leader = sender
-        if message.lookup_id in self._running_pulls:
-            return
+        is_repeat = message.lookup_id in self._running_pulls
         if message.pulls:
             self._running_pulls.add(message.lookup_id)
 
@@ -39,10 +38,11 @@ class ImageLookups:
             team_name=access.team_in_role(message.principal, message.role),
         )
         launch = with_access(launch, access, message.principal, message.secrets)
-        ctx.send(CONTAINERIZER, FindDigest(launch, message.pulls))
+        ctx.send(CONTAINERIZER, FindDigest(launch, message.pulls, is_repeat))
 
     @handles(ImageLookedUp, sender=Sender.PORT)
     def on_looked_up(self, ctx: Context, _sender: Address, message: ImageLookedUp) -> None:
-        self._running_pulls.discard(message.lookup_id)
+        if not message.fetch:
+            self._running_pulls.discard(message.lookup_id)
         if self._leader:
             ctx.send(self._leader, message)

@@ -388,7 +388,8 @@ class Tasks:
         self._workload.add_run(framework, run)
         self._reports.extensions.emit("task_launched", ctx, run, order)
         run.save(ctx)
-        self.start_time_limit(ctx, run)
+        if not executor.is_fetching:
+            self.start_time_limit(ctx, run)
         return executor
 
     def refuse(self, ctx: Context, sender: Address, message: RunTasks, reason: Reason, text: str = "") -> None:
@@ -413,11 +414,15 @@ class Tasks:
         command = run.task.command if isinstance(run, TaskRun) else run.info.command
         if command is not None and command.uris and not run.pid:
             self._workload.counters.task_fetches_succeeded += 1
+        was_fetching = isinstance(run, Executor) and run.is_fetching
         self._workload.set_pid(run, message.pid)
         if isinstance(run, TaskRun):
             self.report_running(ctx, run, message.image)
-        elif run.info.command.image and not run.registered:
-            self._executors.await_registration(ctx, run, self._settings.executor_registration_timeout_ms)
+        elif was_fetching:
+            if not run.registered:
+                self._executors.await_registration(ctx, run, self._settings.executor_registration_timeout_ms)
+            for waiting in run.runs.values():
+                self.start_time_limit(ctx, waiting)
 
     def report_running(self, ctx: Context, run: TaskRun, image: ImageFacts | None) -> None:
         """Report RUNNING, unless it was already reported or the task is being killed."""

@@ -360,6 +360,11 @@ class Executor(msgspec.Struct, eq=False):
         else:
             self.channel(ctx, message)
 
+    @property
+    def is_fetching(self) -> bool:
+        """Whether its container has not started yet, and needs an image or files first."""
+        return not self.pid and bool(self.info.command.image or self.info.command.uris)
+
     def add_task(self, run: TaskRun) -> None:
         """Add a task."""
         self.runs[run.task.task_id] = run
@@ -477,7 +482,7 @@ class Workload:
     def slow_starts(self, reported: Iterable[SlowContainer]) -> tuple[SlowStart, ...]:
         """Return the tasks of these containers by framework and cause, in the order of `reported`."""
         task_ids: dict[tuple[FrameworkId, str], list[TaskId]] = {}
-        since_us: dict[tuple[FrameworkId, str], int] = {}
+        firsts: dict[tuple[FrameworkId, str], SlowContainer] = {}
         for slow in reported:
             container = self.containers.get(slow.container_id)
             if container is None:
@@ -486,11 +491,11 @@ class Workload:
             key = (container.framework_id, slow.text[:MAX_CONDITION_TEXT])
             own = [container.task.task_id] if isinstance(container, TaskRun) else container.runs
             task_ids.setdefault(key, []).extend(own)
-            since_us.setdefault(key, slow.since_us)
+            firsts.setdefault(key, slow)
 
         return tuple(
-            SlowStart(framework_id, tuple(ids[:MAX_FEW]), text, since_us[framework_id, text])
-            for (framework_id, text), ids in list(task_ids.items())[:MAX_SLOW_STARTS]
+            SlowStart(framework_id, tuple(task_ids[framework_id, text][:MAX_FEW]), text, first.since_us, first.fetch)
+            for (framework_id, text), first in list(firsts.items())[:MAX_SLOW_STARTS]
         )
 
     def serving(self, leaving: bool = False) -> tuple[FrameworkId, ...]:

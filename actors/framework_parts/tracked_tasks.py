@@ -19,6 +19,7 @@ from ...protocol.messages.scheduler import (
     Kill,
     Reconcile,
     SetTimeLimits,
+    TasksFetching,
     Update,
 )
 from ...protocol.messages.values import Launch, Status
@@ -58,6 +59,7 @@ class _Gang(msgspec.Struct, eq=False):
     name: str
     live: dict[TaskId, None]
     starting: set[TaskId]
+    start_timeout_ms: int
 
 
 class Gangs:
@@ -79,7 +81,7 @@ class Gangs:
         self._link.check_running()
         if task_ids:
             self._count += 1
-            gang = _Gang(str(self._count), dict.fromkeys(task_ids), set(task_ids))
+            gang = _Gang(str(self._count), dict.fromkeys(task_ids), set(task_ids), start_timeout_ms)
             self.of_task.update(dict.fromkeys(task_ids, gang))
             self._starting[gang.name] = gang
             self._link.ctx.set_timer(f"gang:{gang.name}", start_timeout_ms * 1_000)
@@ -100,6 +102,12 @@ class Gangs:
         is_given_up = status.state is TaskState.UNREACHABLE and not self._link.author.awaits_unreachable_ranks
         if status.state in _BREAKING or is_given_up:
             self._break(ctx, gang)
+
+    def await_fetch(self, ctx: Context, task_ids: Collection[TaskId]) -> None:
+        """Begin the start timeout of these tasks' gangs again. A fetch that stalls has a deadline of its own."""
+        for gang in dict.fromkeys(map(self.of_task.get, task_ids)):
+            if gang is not None and gang.name in self._starting:
+                ctx.set_timer(f"gang:{gang.name}", gang.start_timeout_ms * 1_000)
 
     @timer("gang")
     def start_timed_out(self, ctx: Context, name: str) -> None:
@@ -258,6 +266,11 @@ class TrackedTasks:
         self.requests.note_agent(message.status.agent_id, message.agent_address)
         if self._deliver(ctx, message.status):
             self._acknowledge(ctx, message.status)
+
+    @handles(TasksFetching, sender=Sender.LEADER)
+    def on_tasks_fetching(self, ctx: Context, _sender: Address, message: TasksFetching) -> None:
+        self.gangs.await_fetch(ctx, message.task_ids)
+        self.link.call(ctx, "on_fetching", message.task_ids, message.text, message.is_advancing)
 
     @handles(ArrayFinished, sender=Sender.LEADER)
     def on_array_finished(self, ctx: Context, sender: Address, message: ArrayFinished) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -18,7 +19,7 @@ from ...protocol.ids import Address, AgentId, FrameworkId, OperationId, Principa
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import LookUpImage
 from ...protocol.messages.clients import ResolveImage
-from ...protocol.messages.containers import ImageLookedUp, PullImage
+from ...protocol.messages.containers import FetchState, ImageLookedUp, PullImage
 from ...protocol.messages.scheduler import OperationResult
 from ...protocol.messages.values import ContainerSpec, Demand
 from ...protocol.resources.bundle import Resources
@@ -38,6 +39,8 @@ MAX_HOSTS = 3
 MAX_COMPARISONS = 20_000
 """Of hosts with constraints, for one request."""
 ANSWER_US = 10 * SECOND_US
+REPEAT_PULL_US = 4 * SECOND_US
+"""Each repeat of the order keeps the pull going, and is answered with its progress."""
 FORGET_US = 60 * SECOND_US
 
 
@@ -65,6 +68,15 @@ class _Pull(msgspec.Struct):
     polled_us: int = 0
     repeat_at_us: int = 0
     answer: ImageLookedUp | None = None
+    progress: str = ""
+    has_advanced: bool = False
+    """Since the scheduler's last request."""
+
+
+class _PullAnswer(NamedTuple):
+    reason: str
+    """As PullImage describes it; empty once the host has the image."""
+    text: str = ""
 
 
 class ImageLookups(TermPart):
@@ -162,29 +174,28 @@ class ImageLookups(TermPart):
 
     @handles(PullImage, sender=Sender.FRAMEWORK)
     def on_pull(self, ctx: Context, framework: FrameworkEntry, message: PullImage) -> None:
-        text = ""
         try:
-            reason = self._advance_pull(ctx, framework, message)
+            reason, text = self._advance_pull(ctx, framework, message)
         except InvalidInput as error:
             reason = "failed"
             text = str(error)
         ctx.send(framework.address, OperationResult(message.operation_id, ok=not reason, reason=reason, text=text))
 
-    def _advance_pull(self, ctx: Context, framework: FrameworkEntry, message: PullImage) -> str:
-        """Return the answer's reason; empty once the host has the image. Raises InvalidInput if it cannot get that."""
+    def _advance_pull(self, ctx: Context, framework: FrameworkEntry, message: PullImage) -> _PullAnswer:
+        """Raises InvalidInput if the host cannot get the image."""
         agent = self.cluster.agents.get(message.agent_id)
         if agent is None or not agent.connected:
-            return "pending"
+            return _PullAnswer("pending")
         role = next((role for job, role in agent.used if job == framework.framework_id), None)
         if role is None or not message.container.image:
             raise InvalidInput("name an image, and a host that runs a task of the job")
         if not agent.image_types:
-            return "unsupported"
+            return _PullAnswer("unsupported")
 
         key = (framework.framework_id, agent.agent_id, message.container, message.user)
         if key not in self._pulls:
             if self._is_full(ctx):
-                return "pending"
+                return _PullAnswer("pending")
             self._pulls[key] = self._begin_pull(framework, role, message)
 
         pull = self._pulls[key]
@@ -192,14 +203,17 @@ class ImageLookups(TermPart):
             del self._pulls[key]
             if pull.answer.error:
                 raise InvalidInput(f"on {agent.info.hostname}, {pull.answer.error}")
-            return ""
+            return _PullAnswer("")
 
         pull.polled_us = ctx.now_us
         if ctx.now_us >= pull.repeat_at_us:
-            pull.repeat_at_us = ctx.now_us + ANSWER_US
+            pull.repeat_at_us = ctx.now_us + REPEAT_PULL_US
             agent.send_access(ctx, self.term.number, self.cluster.access)
             ctx.send(agent.address, pull.order)
-        return "pending"
+
+        reason = "advancing" if pull.has_advanced else "pending"
+        pull.has_advanced = False
+        return _PullAnswer(reason, pull.progress)
 
     def _begin_pull(self, framework: FrameworkEntry, role: Role, message: PullImage) -> _Pull:
         """Raises InvalidInput."""
@@ -217,7 +231,12 @@ class ImageLookups(TermPart):
     @handles(ImageLookedUp, sender=Sender.KNOWN_AGENT)
     def on_looked_up(self, _ctx: Context, agent: AgentEntry, message: ImageLookedUp) -> None:
         for pull in self._pulls.values():
-            if (pull.order.lookup_id, pull.agent_id) == (message.lookup_id, agent.agent_id):
+            if (pull.order.lookup_id, pull.agent_id) != (message.lookup_id, agent.agent_id):
+                continue
+            if message.fetch:
+                pull.progress = message.progress
+                pull.has_advanced = message.fetch is FetchState.ADVANCING
+            else:
                 pull.answer = message
 
         lookup = next(

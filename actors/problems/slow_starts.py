@@ -1,4 +1,4 @@
-"""The problem of tasks whose start hangs on a path or on a name service."""
+"""The problem of tasks whose start hangs on a path, on a name service, or on the source of an image or a file."""
 
 from __future__ import annotations
 
@@ -6,10 +6,14 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from ...protocol.ids import FrameworkId, TaskId, id_number
+from ...protocol.messages.containers import FetchState
 from ...protocol.task_state import TaskState
 from ..inspection.queries import View
 from ..leader_state.entries import AgentEntry
 from .problem import Problem, command, counted, named, quoted, sentence
+
+_OF_PATH = "Repair the mount or its server, and the start goes on. Or cancel the job."
+_OF_FETCH = "The start goes on when the server is back. If the address is wrong, cancel the job."
 
 
 class _Hanging(NamedTuple):
@@ -17,6 +21,7 @@ class _Hanging(NamedTuple):
     task_ids: list[TaskId]
     text: str
     since_us: int
+    remedy: str
 
 
 def of_slow_starts(view: View) -> Iterator[Problem]:
@@ -38,7 +43,7 @@ def of_slow_starts(view: View) -> Iterator[Problem]:
             severity="critical",
             title=f"{counted(count, 'task')} of {name} cannot start",
             text=sentence(f"on {named(hosts)}, {named(list(causes))}"),
-            remedy="Repair the mount or its server, and the start goes on. Or cancel the job.",
+            remedy=first.remedy,
             command=command("why", str(id_number(framework_id))),
             since_us=first.since_us,
             count=count,
@@ -52,7 +57,7 @@ def _still_hanging(view: View, agent: AgentEntry) -> Iterator[tuple[FrameworkId,
     """An agent is believed only about its own tasks, and only until they have started or ended."""
     for start in agent.slow_starts:
         framework = view.cluster.frameworks.get(start.framework_id)
-        if framework is None or not view.viewer.sees(start.framework_id):
+        if framework is None or start.fetch is FetchState.ADVANCING or not view.viewer.sees(start.framework_id):
             continue
 
         tasks = (framework.tasks.get(task_id) for task_id in start.task_ids)
@@ -62,4 +67,5 @@ def _still_hanging(view: View, agent: AgentEntry) -> Iterator[tuple[FrameworkId,
             if task is not None and task.agent_id == agent.agent_id and task.state is TaskState.STAGING
         ]
         if task_ids:
-            yield start.framework_id, _Hanging(agent, task_ids, start.text, start.since_us + agent.shift_us)
+            remedy = _OF_FETCH if start.fetch else _OF_PATH
+            yield start.framework_id, _Hanging(agent, task_ids, start.text, start.since_us + agent.shift_us, remedy)

@@ -287,7 +287,7 @@ def why(
     if as_json:
         print_rows(rows, (), as_json=True, empty="")
         return
-    from .views.why_view import print_answer
+    from .views.why_view import print_answer, print_fetches
 
     first = rows[0]
     report = _report_of_failures(cluster, first) if first["kind"] == "framework" else None
@@ -306,6 +306,10 @@ def why(
         problems = cluster.query("problems", {"agent_id": first["agent_id"]})
         known = cluster.query("frameworks")
     names: dict[str, str] = {row["framework_id"]: row["name"] for row in known}
+    staging: Sequence[TaskRow] = ()
+    if first["kind"] == "framework" and first.get("tasks"):
+        staging = cluster.query("tasks", {"framework_id": first["framework_id"], "state": "STAGING"})
+    print_fetches(staging)
     print_answer(rows, problems, names, in_full)
     _print_quiet_tasks(cluster, rows)
     if report:

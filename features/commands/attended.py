@@ -76,6 +76,9 @@ class AttendedEngine(Engine, Observer):
             self._track_container(self.runs[instance], self._attempt_of(instance), status)
         super().on_update(status)
 
+    def on_fetching(self, task_ids: Sequence[TaskId], text: str, is_advancing: bool) -> None:
+        self._waits.tell_progress(text)
+
     def _track_container(self, run: CommandRun, attempt: Attempt, status: Status) -> None:
         if attempt.status is None and run.killed and must_be_killed(status.state):
             self.kill(status.task_id, status.agent_id, run.grace_s)  # the first kill may have overtaken the launch

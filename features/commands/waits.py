@@ -1,16 +1,19 @@
-"""Advice on commands that will not start by themselves: no master answers, or no agent suits them."""
+"""Tells why commands have not started: no master answers, no agent suits them, or their image is on its way."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable
 
+from ...protocol.resources.text import printable_text
 from ..jobs.batch.engine import Engine
 
 WAITS = "waits"
 """Name of the timer and of the query."""
 FIRST_LOOK_S = 5.0
 NEXT_LOOK_S = 30.0
+PROGRESS_S = 10.0
+"""The time between two lines about fetches."""
 MAX_ASKED = 10
 """Queues that are asked about, and reasons that are told."""
 
@@ -22,6 +25,7 @@ class Waits:
         self._engine = engine
         self._tell = tell
         self._looking = False
+        self._next_progress_s = 0.0
         self.told: set[str] = set()
 
     def watch(self) -> None:
@@ -50,6 +54,12 @@ class Waits:
         """Report the leader's answer."""
         for row in rows:
             self.say(json.loads(row)["text"])
+
+    def tell_progress(self, text: str) -> None:
+        """Tell how far a fetch has come, unless that was told a moment ago."""
+        if self._engine.now_s >= self._next_progress_s:
+            self._next_progress_s = self._engine.now_s + PROGRESS_S
+            self._tell(printable_text(text))  # it may quote a server
 
     def say(self, why: str) -> None:
         """Tell a reason, unless it was told since commands began to wait."""

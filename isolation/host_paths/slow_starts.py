@@ -3,7 +3,7 @@
 A start can hang in a helper, in the launcher's child, in a reused container or in Docker Engine. None of them is asked,
 so an ordinary start costs nothing. Once a start has taken SLOW_S, a **probe** touches each path that the launch names,
 in a helper with the ids of the task's user. The path that does not answer the probe is the cause. A start whose paths
-all answer, such as one with a long download, is not reported.
+all answer is reported only while it waits for a fetch, with the progress.
 """
 
 from __future__ import annotations
@@ -15,8 +15,9 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from ...protocol.errors import MesosActorError
+from ...protocol.fetching import FetchReport
 from ...protocol.ids import ContainerId, local
-from ...protocol.messages.containers import LaunchContainer, ReportSlowStarts, SlowContainer
+from ...protocol.messages.containers import FetchState, LaunchContainer, ReportSlowStarts, SlowContainer
 from ...protocol.ports import Outlet
 from ...protocol.validation.image_reference import parse_image_reference
 from ..launcher.program import Program
@@ -138,7 +139,8 @@ class _Start:
 
 class SlowStarts:
     """Watches the starts of the containerizer `source`. `launch_of` returns the launch of a container that is still
-    starting, else None. `known_cause` says what a launch waits for, if that needs no probe."""
+    starting, else None. `known_cause` says what a launch waits for, if that needs no probe. `fetch_of`
+    tells how the fetch stands for which a launch waits."""
 
     def __init__(
         self,
@@ -146,11 +148,13 @@ class SlowStarts:
         outlet: Outlet,
         launch_of: Callable[[ContainerId], LaunchContainer | None],
         known_cause: Callable[[LaunchContainer], str] = lambda _launch: "",
+        fetch_of: Callable[[LaunchContainer], FetchReport | None] = lambda _launch: None,
     ) -> None:
         self._source = source
         self._outlet = outlet
         self._launch_of = launch_of
         self._known_cause = known_cause
+        self._fetch_of = fetch_of
         self._starts: dict[ContainerId, _Start] = {}
         self._probes: dict[_Subject, _Probe] = {}
         self._reported: tuple[SlowContainer, ...] = ()
@@ -189,12 +193,19 @@ class SlowStarts:
         for container_id, subject in subjects.items():
             causes[container_id] = self._finding(subject, self._starts[container_id], now_us)
 
-        found = tuple(SlowContainer(name, text, self._starts[name].since_us) for name, text in causes.items() if text)
+        found = tuple(filter(None, (self._describe(slow[name], cause) for name, cause in causes.items())))
         if found != self._reported:
             self._reported = found
             self._outlet.send(local("agent"), ReportSlowStarts(self._source, found))
         if self._starts:
             self._outlet.call_later(int(INTERVAL_S * 1_000_000), self._on_timer)
+
+    def _describe(self, launch: LaunchContainer, cause: str) -> SlowContainer | None:
+        """A path that does not answer goes before a fetch, which that path may have stalled."""
+        report = FetchReport(FetchState.NONE, cause) if cause else self._fetch_of(launch)
+        if report is None:
+            return None
+        return SlowContainer(launch.container_id, report.text, self._starts[launch.container_id].since_us, report.state)
 
     def _subject_of(self, launch: LaunchContainer) -> _Subject:
         paths = list(paths_of_launch(launch))

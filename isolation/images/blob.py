@@ -5,16 +5,17 @@ from __future__ import annotations
 import bz2
 import gzip
 import hashlib
+import io
 import lzma
-import zlib
 from collections.abc import Callable
 from typing import IO, cast
 
 import msgspec
 import zstandard
+from isal import igzip, igzip_lib
 
 from ...protocol.validation.image_reference import is_digest
-from .errors import ImageError
+from .errors import LAYER_BOUND, ImageError
 from .tar import BLOCK_BYTES, ByteSource
 
 MAX_WINDOW_BYTES = 1 << 27
@@ -28,6 +29,9 @@ MAX_CUT_BLOCKS = 40
 2024 lack this padding, although the digest in the configuration includes it."""
 
 _CHUNK_BYTES = 1 << 16
+_PIECE_BYTES = 1 << 18
+"""Inflated and hashed at once, since an archive's reader asks for many small parts."""
+IsalError = cast("type[Exception]", igzip_lib.IsalError)  # isal's stubs declare an instance
 _GZIP = b"\x1f\x8b"
 _ZSTD = b"\x28\xb5\x2f\xfd"
 _XZ = b"\xfd7zXZ\0"
@@ -97,6 +101,12 @@ class Blob:
             return data
         return self._read(wanted)
 
+    def readinto(self, buffer: memoryview) -> int:
+        """As for a file. isal reads in this way."""
+        data = self.read(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
     def _read(self, size: int) -> bytes:
         data = self._source.read(size)
         self.count += len(data)
@@ -158,18 +168,26 @@ class Layer:
         self._diff_id = checked_digest(diff_id, what)
         self._hash = hashlib.new(diff_id.partition(":")[0])
         self._plain = decompressed(blob)
+        self._piece = io.BytesIO()
         self.count = 0
 
     def read(self, size: int, /) -> bytes:
+        data = self._piece.read(size)
+        if not data and size:
+            self._piece = io.BytesIO(self._next_piece())
+            data = self._piece.read(size)
+        return data
+
+    def _next_piece(self) -> bytes:
         try:
-            data = self._plain.read(size)
-        except (EOFError, zlib.error, gzip.BadGzipFile, zstandard.ZstdError) as error:
+            data = self._plain.read(_PIECE_BYTES)
+        except (EOFError, IsalError, gzip.BadGzipFile, zstandard.ZstdError) as error:
             raise ImageError(f"{self._what}: the compressed data is damaged or cut off: {error}") from None
         self.count += len(data)
         self._hash.update(data)
         # The limit applies to content, so allow extra for headers and padding.
         if self.count > self._limits.max_bytes + self._limits.max_entries * 1024 + MAX_PADDING_BYTES:
-            raise ImageError(f"{self._what}: more than {self._limits.max_bytes} bytes, the bound for one layer")
+            raise ImageError(f"{self._what}: more than {self._limits.max_bytes} bytes, {LAYER_BOUND}")
         packed = max(1, self._blob.count)
         if self.count > self._limits.ratio_floor_bytes and self.count > packed * self._limits.max_ratio:
             raise ImageError(
@@ -208,7 +226,7 @@ def decompressed(blob: Blob) -> ByteSource:
     """Return the content of `blob`, which its first bytes show to be gzip, zstd, xz, bzip2 or not compressed."""
     first = blob.peek(MAGIC_BYTES)
     if first.startswith(_GZIP):
-        return gzip.GzipFile(fileobj=cast("IO[bytes]", blob))
+        return igzip.IGzipFile(mode="rb", fileobj=blob)  # type: ignore[no-untyped-call]
     if first.startswith(_ZSTD):
         unpacker = zstandard.ZstdDecompressor(max_window_size=MAX_WINDOW_BYTES)
         return unpacker.stream_reader(cast("IO[bytes]", blob), read_across_frames=True, closefd=False)

@@ -1,4 +1,4 @@
-"""Image errors. Images are untrusted: every part is validated, and an invalid image is discarded completely."""
+"""Image errors. Images are untrusted: every part is validated, and an invalid layer is discarded completely."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ import errno
 from ...protocol.errors import InvalidInput
 
 FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
+LAYER_BOUND = "the bound for one layer"
+"""Ends the message about a layer that is too large."""
 
 
 class ImageError(InvalidInput):
@@ -16,6 +18,10 @@ class ImageError(InvalidInput):
         super().__init__(text)
         self.full = full
         """Whether the cause was a full disk; the image itself may be valid."""
+
+
+class ImageTooLarge(ImageError):
+    """The image exceeds a bound of this agent, so another pull would fail too."""
 
 
 class ImageDenied(ImageError):

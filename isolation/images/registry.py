@@ -15,6 +15,7 @@ import contextlib
 import http.client
 import io
 import ipaddress
+import math
 import re
 import socket
 import ssl
@@ -30,7 +31,7 @@ import urllib3
 from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import NewConnectionError
 
-from ...protocol.backoff import Backoff
+from ...protocol.fetching import READ_TIMEOUT_S
 from ...protocol.validation.image_reference import (
     DEFAULT_REGISTRY,
     ImageReference,
@@ -39,6 +40,8 @@ from ...protocol.validation.image_reference import (
     parse_image_reference,
 )
 from ..outlet import Connect
+from ..pipeline.fetch_context import current_context
+from ..pipeline.helper_process import TEMPORARY_STATUSES, SourceAway
 from .blob import digest_of, verified
 from .errors import ImageDenied, ImageError, from_os_error
 from .logins import Login, login_advice
@@ -136,16 +139,6 @@ def _use(pool: urllib3.PoolManager, plain: type[HTTPConnection]) -> None:
 
 DOCKER_HUB = "registry-1.docker.io"
 CONNECT_TIMEOUT_S = 10.0
-READ_TIMEOUT_S = 60.0
-"""Inactivity timeout while reading a response."""
-PULL_TIMEOUT_S = 7_200.0
-"""Total timeout per image, so that a slow download cannot lock the store forever."""
-MAX_TRIES = 4
-"""Maximum attempts per request, and to resume a layer without making progress."""
-PAUSE_S = 1.0
-"""Delay before the first retry; doubles with each further retry."""
-MAX_PAUSE_S = 30.0
-"""Maximum retry delay, even if Retry-After asks for more."""
 LOOKUP_TIMEOUT_S = 10.0
 LOOKUP_CONNECT_TIMEOUT_S = 3.0
 """Somebody waits for a lookup, and can do without it."""
@@ -154,7 +147,6 @@ MAX_TOKEN_BYTES = 1 << 20
 LOOPBACK = ("localhost", "127.0.0.1", "[::1]")
 """Hosts that need no TLS, as in Docker."""
 
-_AGAIN = (408, 429, 500, 502, 503, 504)
 _REDIRECTS = (301, 302, 303, 307, 308)
 _PARAMETER = re.compile(r'\b(\w+)=(?:"([^"]*)"|([^\s,"]+))').finditer
 _NO_TLS = re.compile("WRONG_VERSION_NUMBER|record layer failure").search
@@ -169,15 +161,14 @@ class RegistryOptions(msgspec.Struct, frozen=True):
     """HOST or HOST:PORT of registries that may answer without TLS."""
     ca_file: Path | None = None
     """Certificates that are trusted in addition to the host's."""
-    pause_s: float = PAUSE_S
-    timeout_s: float = PULL_TIMEOUT_S
+    timeout_s: float = math.inf
+    """For all requests together. Only a lookup has such a limit."""
     closed_subnet: str = ""
     """The pull may not use an address of this subnet."""
     avoids_loopback: bool = False
     """Whether the pull may use the host's loopback only at the registry's own port."""
     connect: Connect | None = None
     """Opens the connections from a team's network, whose rules then replace the two above."""
-    max_tries: int = MAX_TRIES
     connect_timeout_s: float = CONNECT_TIMEOUT_S
 
 
@@ -196,7 +187,8 @@ class _Problems(msgspec.Struct, frozen=True):
 
 
 class RegistrySource:
-    """One image of a registry. Use it on one thread."""
+    """One image of a registry. After `resolve`, several threads may read layers. Nothing is repeated here: a temporary
+    error raises SourceAway, after which the same call can be made again."""
 
     def __init__(
         self, reference: ImageReference, options: RegistryOptions | None = None, login: Login | None = None
@@ -211,8 +203,6 @@ class RegistrySource:
         self._host = DOCKER_HUB if host == DEFAULT_REGISTRY else host
         self._base = f"https://{self._host}/v2/{reference.repository}"
         self._authorization = ""
-        #: Why the last request got no response.
-        self._last = ""
         self._deadline_s = time.monotonic() + self._options.timeout_s
         self._pool = _pool(self._base, self._options)
 
@@ -226,13 +216,19 @@ class RegistrySource:
         if not self._plain:
             return
         self.check()
+        self._use_scheme("https")  # an earlier attempt may have taken an outage for a lack of TLS
         try:
             self._request(f"https://{self._host}/v2/", {}).close()
             self._plain = False
         except urllib3.exceptions.HTTPError:
+            self._use_scheme("http")
+
+    def _use_scheme(self, scheme: str) -> None:
+        base = urlsplit(self._base)._replace(scheme=scheme).geturl()
+        if base != self._base:
             self._pool.clear()
-            self._base = self._base.replace("https", "http", 1)
-            self._pool = _pool(self._base, self._options)
+            self._base = base
+            self._pool = _pool(base, self._options)
 
     def resolve(self) -> Resolved:
         self._choose_scheme()
@@ -249,12 +245,9 @@ class RegistrySource:
         self._choose_scheme()
         url = f"{self._base}/manifests/{self._reference.tag}"
         told = ""
-        try:  # Docker Hub counts a GET as a pull
-            with contextlib.closing(self.get(url, {"Accept": _ACCEPT}, "HEAD")) as answer:
-                told = answer.headers.get("Docker-Content-Digest", "")
-        except ImageError:
-            if self._last:  # otherwise the registry has refused, and only a GET has the reason
-                raise
+        # Docker Hub counts a GET as a pull. But if the registry refuses, only a GET has the reason.
+        with contextlib.suppress(ImageError), contextlib.closing(self.get(url, {"Accept": _ACCEPT}, "HEAD")) as answer:
+            told = answer.headers.get("Docker-Content-Digest", "")
         if is_digest(told):
             return told
 
@@ -283,7 +276,7 @@ class RegistrySource:
             while len(data) <= max_bytes and (piece := answer.read(max_bytes + 1 - len(data), decode_content=False)):
                 data += piece
         except urllib3.exceptions.HTTPError as error:
-            raise ImageError(f"{self._what}: {self._host} broke off: {error}") from None
+            raise self.broken(error) from None
         if len(data) > max_bytes:
             raise ImageError(f"{self._what}: {self._host} sends more than the {max_bytes} bytes expected")
         return data
@@ -295,56 +288,38 @@ class RegistrySource:
 
     def get(self, url: str, headers: Mapping[str, str], method: str = "GET") -> urllib3.BaseHTTPResponse:
         """GET `url`, with a token if required. Returns a 200 or 206 response, body unread. Raises ImageError."""
-        asked_for_token = False
-        tries = 0
-        while True:
+        answer = self._follow(url, headers, method)
+        if answer.status == 401:
+            challenge = answer.headers.get("WWW-Authenticate", "")
+            answer.close()
+            self._authorization = self._authorize(challenge)
             answer = self._follow(url, headers, method)
-            if answer is not None and answer.status in (200, 206):
-                return answer
-            status = answer.status if answer is not None else 0
-            if answer is not None and status == 401 and not asked_for_token:
-                asked_for_token = True
-                challenge = answer.headers.get("WWW-Authenticate", "")
-                answer.close()
-                self._authorization = self._authorize(challenge)
-                continue
-            tries += 1
-            if tries >= self._options.max_tries or (answer is not None and status not in _AGAIN):
-                raise self._refusal(answer)
-            asked_s = answer.headers.get("Retry-After", "") if answer is not None else ""
-            if answer is not None:
-                answer.close()
-            self.pause(tries, asked_s)
-
-    def pause(self, tries: int, asked_s: str = "") -> None:
-        """Wait before a retry. Raises ImageError if the pull has timed out."""
-        pause_s = Backoff(self._options.pause_s, MAX_PAUSE_S, tries - 1).wait
-        if asked_s.isdecimal():
-            pause_s = max(pause_s, min(int(asked_s[:9]), MAX_PAUSE_S))
-        time.sleep(pause_s)
-        self.check()
+        if answer.status not in (200, 206):
+            raise self._refusal(answer)
+        return answer
 
     def check(self) -> None:
         if time.monotonic() > self._deadline_s:
             raise ImageError(f"{self._what}: {self._host} takes more than {self._options.timeout_s:g} s for it")
 
-    def broken(self, error: object) -> ImageError:
-        advice = "; for plain HTTP, the agent needs --insecure-registries" if _NO_TLS(str(error)) else ""
-        return ImageError(f"{self._what}: {self._host} cannot be reached or breaks off: {error}{advice}")
+    def broken(self, error: Exception) -> ImageError | SourceAway:
+        cause = getattr(error.__cause__, "strerror", "") or error
+        text = f"{self._host} cannot be reached or breaks off: {cause}"
+        if _NO_TLS(str(error)):
+            return ImageError(f"{self._what}: {text}; for plain HTTP, the agent needs --insecure-registries")
+        return SourceAway(text)
 
-    def _follow(self, url: str, headers: Mapping[str, str], method: str) -> urllib3.BaseHTTPResponse | None:
-        """Send a request and follow redirects; only the registry gets the token. Returns None without a response."""
+    def _follow(self, url: str, headers: Mapping[str, str], method: str) -> urllib3.BaseHTTPResponse:
+        """Send a request and follow redirects; only the registry gets the token."""
         sent = dict(headers)
         if self._authorization:
             sent["Authorization"] = self._authorization
         for _ in range(MAX_REDIRECTS + 1):
             self.check()
-            self._last = ""
             try:
                 answer = self._request(url, sent, method)
             except urllib3.exceptions.HTTPError as error:
-                self._last = str(error)
-                return None
+                raise self.broken(error) from None
             if answer.status == 401 and self._login and urlsplit(url).netloc != self._host:
                 raise self._refusal(answer)  # its challenge could lead the password anywhere
             location = answer.headers.get("Location", "")
@@ -377,17 +352,20 @@ class RegistrySource:
                 raise ImageError(f"{self._what}: {text}; an agent takes further CAs with --registry-ca") from None
             raise
 
-    def _refusal(self, answer: urllib3.BaseHTTPResponse | None) -> ImageError:
-        if answer is None:
-            return self.broken(self._last)
+    def _refusal(self, answer: urllib3.BaseHTTPResponse) -> ImageError | SourceAway:
         status = answer.status
         text = ""
-        with contextlib.suppress(ImageError), contextlib.closing(answer):
+        with contextlib.suppress(ImageError, SourceAway), contextlib.closing(answer):
             problems = decoded(self._body(answer, 1 << 16), _Problems, "").errors
             text = "; ".join(problem.message or problem.code for problem in problems)[:500]
         if status in (401, 403):
             text = f"{text or 'not allowed'}; {login_advice(self._login)}"
-        text = f"{self._what}: {self._host} answers {status}: {text or answer.reason or 'no reason given'}"
+        text = f"{self._host} answers {status}: {text or answer.reason or 'no reason given'}"
+        if status in TEMPORARY_STATUSES:
+            asked_s = answer.headers.get("Retry-After", "")
+            return SourceAway(text, int(asked_s[:9]) if asked_s.isdecimal() else 0)
+
+        text = f"{self._what}: {text}"
         return ImageDenied(text, status) if status in (401, 403, 404) else ImageError(text)
 
     def _authorize(self, challenge: str) -> str:
@@ -426,25 +404,25 @@ class RegistrySource:
 def look_up_image(image: str, options: RegistryOptions, login: Login | None) -> ImageSummary:
     """Ask the registry once for the digest of the image's tag or, if the image names its digest, for its VOLUME paths.
     Raises ImageError, InvalidInput."""
-    options = msgspec.structs.replace(
-        options, max_tries=1, timeout_s=LOOKUP_TIMEOUT_S, connect_timeout_s=LOOKUP_CONNECT_TIMEOUT_S
-    )
+    options = msgspec.structs.replace(options, timeout_s=LOOKUP_TIMEOUT_S, connect_timeout_s=LOOKUP_CONNECT_TIMEOUT_S)
     reference = parse_image_reference(image)
     with contextlib.closing(RegistrySource(reference, options, login)) as source:
-        if reference.digest:
-            return ImageSummary(reference.digest, source.resolve().config.data_paths)
-        return ImageSummary(source.digest())
+        try:
+            if reference.digest:
+                return ImageSummary(reference.digest, source.resolve().config.data_paths)
+            return ImageSummary(source.digest())
+        except SourceAway as error:
+            raise ImageError(f"image {str(reference)!r}: {error}") from None
 
 
 class _BlobStream:
-    """A layer download that resumes after interruptions. The digest is verified at the end."""
+    """A layer download. After SourceAway, the next `read` resumes it. The digest is verified at the end."""
 
     def __init__(self, registry: RegistrySource, url: str) -> None:
         self._registry = registry
         self._url = url
         self._answer: urllib3.BaseHTTPResponse | None = None
         self._offset = 0
-        self._tries = 0
 
     def close(self) -> None:
         if self._answer is not None:
@@ -452,34 +430,23 @@ class _BlobStream:
             self._answer = None
 
     def read(self, size: int, /) -> bytes:
-        while True:
-            self._registry.check()
-            if self._answer is None:
-                self._answer = self._begin()
-            try:
-                data = self._answer.read(size, decode_content=False)
-            except urllib3.exceptions.HTTPError as error:
-                self.close()
-                self._tries += 1
-                if self._tries >= MAX_TRIES:
-                    raise self._registry.broken(error) from None
-                self._registry.pause(self._tries)
-                continue
-            if data:
-                self._tries = 0
-            self._offset += len(data)
-            return data
+        try:
+            answer = self._answer or self._begin()
+            data = answer.read(size, decode_content=False)
+        except urllib3.exceptions.HTTPError as error:
+            self.close()
+            raise self._registry.broken(error) from None
+        self._offset += len(data)
+        return data
 
     def _begin(self) -> urllib3.BaseHTTPResponse:
         headers = {"Range": f"bytes={self._offset}-"} if self._offset else {}
-        answer = self._registry.get(self._url, headers)
+        answer = self._answer = self._registry.get(self._url, headers)
         if self._offset and answer.status == 200:  # no range support: skip the bytes already read
             left = self._offset
-            try:
-                while left and (data := answer.read(min(left, 1 << 20), decode_content=False)):
-                    left -= len(data)
-            except urllib3.exceptions.HTTPError as error:
-                raise self._registry.broken(error) from None
+            while left and (data := answer.read(min(left, 1 << 20), decode_content=False)):
+                current_context().check()
+                left -= len(data)
         return answer
 
 

@@ -234,7 +234,7 @@ class Resolved(msgspec.Struct, frozen=True):
 
 
 class ImageSource(Protocol):
-    """One image at its source. Every method may block, and raises ImageError."""
+    """One image at its source. Every method may block, and raises ImageError, or SourceAway if a repeat may succeed."""
 
     def resolve(self) -> Resolved:
         """Read the image's metadata."""

@@ -15,8 +15,8 @@ Everything under its final name is complete, because it was synced before the re
 An agent has a store for each team, and one for all work without a team. Teams share no store. A layer is found by its
 digest alone, so a team could name another's private layer in an image of its own.
 
-Images of one **origin**, a registry or a path, are unpacked one after another, so a layer that they share is read once.
-An origin can hang for any time, so neither another origin nor a collection ever waits for it.
+A layer is stored as soon as it is complete, and the image's record with the first one. So the layers of a pull that has
+failed serve the next pull, and are evicted like any unused image. Only a complete image gets a name.
 """
 
 from __future__ import annotations
@@ -25,14 +25,15 @@ import contextlib
 import fcntl
 import hashlib
 import os
+import sys
 import tempfile
 import threading
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
-from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -43,14 +44,18 @@ from ...runtime.store import sync_directory
 from ..disk.space import space_of, sync_file_system
 from ..host_paths.rights import AGENTS_RULES, ReadRules
 from ..inside import closed_after, remove_all
+from ..pipeline.fetch_context import current_context
+from ..pipeline.helper_process import FetchError
 from ..pipeline.paths import directory_name
 from .blob import UnpackLimits, checked_digest
-from .errors import ImageError, from_os_error
+from .errors import LAYER_BOUND, ImageError, ImageTooLarge, from_os_error
+from .layer_fetches import Claims, Destination, LayerFetches
 from .logins import Login, fingerprint
 from .manifest import ImageConfig
 from .registry import RegistryOptions, RegistrySource
 from .rootfs import RootfsPlan, StoredLayer
-from .source import ImageSource, LayerBlob, disk_source
+from .source import ImageSource, LayerBlob, Resolved, disk_source
+from .tar import ByteSource
 from .unpack import LayerOrder, Unpack, Unpacked, checked_record_bytes, unpack_here
 
 IMAGES_MAX_BYTES = 20 << 30
@@ -105,6 +110,9 @@ def fair_level(sizes_bytes: Iterable[int], max_bytes: int) -> int:
 
 MAX_IMAGE_BYTES = 64 << 30
 """Maximum unpacked size of one image."""
+LAYERS_AT_A_TIME = 3
+"""Of one pull from a registry, as in Docker."""
+MAX_REFUSALS = 100
 MAX_NAMES = 100_000
 _MAGIC = b"mactimg\n"
 _VERSION = 1
@@ -114,13 +122,14 @@ T = TypeVar("T")
 
 
 class StoredImage(msgspec.Struct, frozen=True):
-    """A completely stored image."""
+    """An image's record."""
 
     image_id: str
     config: ImageConfig
     layers: tuple[str, ...]
     """Diff ids, lowest first."""
     size_bytes: int
+    """0 until the image is complete."""
 
 
 class _LayerRecord(msgspec.Struct, frozen=True):
@@ -158,9 +167,12 @@ class ImageStore:
         self._left_out = left_out
         self._unpack_layer = unpack
         self._root = root.absolute()
-        self._limits = limits or UnpackLimits()
+        limits = limits or UnpackLimits()
+        self._limits = msgspec.structs.replace(limits, max_bytes=min(limits.max_bytes, max_image_bytes))
         self._max_image_bytes = max_image_bytes
-        self._origin_locks: WeakValueDictionary[str, threading.Lock] = WeakValueDictionary()
+        self._claims = Claims()
+        #: Why the latest images that were too large were refused, by reference and layers.
+        self._refusals: dict[tuple[str, tuple[LayerBlob, ...]], str] = {}
 
     def open(self) -> None:
         """Create missing directories and remove leftovers of a crash. Raises ImageError."""
@@ -187,10 +199,6 @@ class ImageStore:
         with closed_after(os.open(self._root / name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)) as descriptor:
             fcntl.flock(descriptor, operation)
             yield
-
-    def _lock_of(self, origin: str) -> threading.Lock:
-        with self._locked():
-            return self._origin_locks.setdefault(origin, threading.Lock())
 
     # -- finding ----------------------------------------------------------------------------------------------------
 
@@ -235,40 +243,94 @@ class ImageStore:
 
     # -- adding -----------------------------------------------------------------------------------------------------
 
-    def add(self, source: ImageSource, reference: str, key: str = "", origin: str = "") -> StoredImage:
-        """Store the image from `source` as `reference` followed by `key`, skipping layers that are already stored.
+    def add(
+        self, source: ImageSource, reference: str, key: str = "", origin: str = "", at_a_time: int = 1
+    ) -> StoredImage:
+        """Store the image from `source` as `reference` followed by `key`, reading `at_a_time` missing layers at once.
 
-        Waits for any concurrent `add` from the same `origin`. Raises ImageError, leaving the store unchanged.
+        A layer that another `add` is reading from the same `origin` is waited for. The thread's FetchContext shows the
+        progress, and can cancel. Raises ImageError.
         """
+        what = f"image {reference!r}"
+        short_name, _, _ = reference.partition("@sha")
+        context = current_context()
         try:
-            found = source.resolve()
-            diff_ids = tuple(checked_digest(layer.diff_id, "layer") for layer in found.layers)
-            with self._lock_of(origin), self._staging() as staging:
-                with self._locked():
-                    (staging / _NEEDS).write_text(" ".join(diff_ids))
-
-                new: dict[str, Unpacked] = {}
-                size_bytes = record_bytes = 0
-                for layer in found.layers:
-                    known = self._layer(layer.diff_id)
-                    if known is None and layer.diff_id not in new:
-                        new[layer.diff_id] = self._unpack(source, layer, staging, reference)
-                    unpacked = known.unpacked if known else new[layer.diff_id]
-                    size_bytes += unpacked.size_bytes
-                    record_bytes = checked_record_bytes(unpacked, f"image {reference!r}", record_bytes)
-                    if size_bytes > self._max_image_bytes:
-                        raise ImageError(f"image {reference!r}: more than {self._max_image_bytes} bytes, the bound")
-                image = StoredImage(found.image_id, found.config, diff_ids, size_bytes)
-                with self._locked():
-                    self._commit(staging, new, image, reference + key)
-                skipped = sum((Counter(unpacked.skipped) for unpacked in new.values()), Counter[str]())
-                if skipped and self._left_out is not None:
-                    self._left_out(reference, skipped)
-                return image
+            with context.fetching(f"pulling the image {short_name}") as progress:
+                found = context.retry(source.resolve)
+                with self._refusing_once(found, reference), self._staging() as staging:
+                    destination = Destination(self._claims, self._has_layer, partial(self._unpack, staging, what))
+                    fetches = LayerFetches(source, origin, destination, progress, at_a_time)
+                    image = self._add_layers(found, fetches, staging, reference)
+                    self._commit_image(image, reference + key, staging)
+                    return image
+        except FetchError as error:
+            raise ImageError(f"{what}: {error}", error.full) from None
         except OSError as error:
-            raise from_os_error(f"image {reference!r}", error) from None
+            raise from_os_error(what, error) from None
         finally:
             source.close()
+
+    def _has_layer(self, diff_id: str) -> bool:
+        return self._layer(diff_id) is not None
+
+    @contextlib.contextmanager
+    def _refusing_once(self, found: Resolved, reference: str) -> Iterator[None]:
+        """Remember an image that proves too large, so that its other tasks fetch nothing, and drop its layers."""
+        if refusal := self._refusals.get((reference, found.layers)):
+            raise ImageTooLarge(refusal)
+        try:
+            yield
+        except ImageTooLarge as error:
+            with self._locked():
+                self._refusals[reference, found.layers] = str(error)
+                if len(self._refusals) > MAX_REFUSALS:
+                    del self._refusals[next(iter(self._refusals))]
+                record = self._read(self._image_path(found.image_id), StoredImage)
+                if record is not None and not record.size_bytes:
+                    self._image_path(found.image_id).unlink()
+            self.collect(sys.maxsize)
+            raise
+
+    def _add_layers(self, found: Resolved, fetches: LayerFetches, staging: Path, reference: str) -> StoredImage:
+        diff_ids = tuple(checked_digest(layer.diff_id, "layer") for layer in found.layers)
+        unfinished = StoredImage(found.image_id, found.config, diff_ids, 0)
+        with self._locked():
+            (staging / _NEEDS).write_text(" ".join(diff_ids))
+
+        size_bytes = self._checked_size_bytes(found, {}, reference)
+        missing = {layer.diff_id: layer for layer in found.layers if not self._has_layer(layer.diff_id)}
+        skipped = Counter[str]()
+        with contextlib.closing(fetches.run(list(missing.values()))) as batches:
+            for new in batches:
+                size_bytes = self._checked_size_bytes(found, new, reference)
+                if new:
+                    self._commit_layers(new, unfinished, staging)
+                for unpacked in new.values():
+                    skipped.update(unpacked.skipped)
+
+        if skipped and self._left_out is not None:
+            self._left_out(reference, skipped)
+        return msgspec.structs.replace(unfinished, size_bytes=size_bytes)
+
+    def _checked_size_bytes(self, found: Resolved, new: Mapping[str, Unpacked], reference: str) -> int:
+        """Return the image's size, in which a missing layer counts as its download. Raises ImageError."""
+        size_bytes = record_bytes = 0
+        for layer in found.layers:
+            known = self._layer(layer.diff_id)
+            unpacked = known.unpacked if known else new.get(layer.diff_id)
+            if unpacked is None:
+                size_bytes += max(0, layer.size_bytes)
+            else:
+                size_bytes += unpacked.size_bytes
+                record_bytes = checked_record_bytes(unpacked, f"image {reference!r}", record_bytes)
+
+        what = f"image {reference!r}"
+        needs = f"it needs at least {size_bytes >> 20:,} MiB"
+        if size_bytes > self._max_image_bytes:
+            raise ImageTooLarge(f"{what}: more than {self._max_image_bytes} bytes (see images_max_bytes); {needs}")
+        if 0 < space_of(self._root).size_bytes < size_bytes:
+            raise ImageError(f"{what}: {needs}, which is more than the agent's whole disk")
+        return size_bytes
 
     @contextlib.contextmanager
     def _staging(self) -> Iterator[Path]:
@@ -279,8 +341,8 @@ class ImageStore:
             finally:
                 remove_all(staging)
 
-    def _unpack(self, source: ImageSource, layer: LayerBlob, staging: Path, reference: str) -> Unpacked:
-        what = f"image {reference!r}: layer {layer.diff_id[:19]}"
+    def _unpack(self, staging: Path, image: str, stream: ByteSource, layer: LayerBlob) -> Unpacked:
+        what = f"{image}: layer {layer.diff_id[:19]}"
         files = staging / layer.diff_id.replace(":", "-") / "fs"
         files.mkdir(parents=True, mode=0o700)
         order = LayerOrder(
@@ -291,39 +353,48 @@ class ImageStore:
             diff_id=layer.diff_id,
             limits=self._limits,
         )
-        with source.open(layer) as stream:
+        try:
             return self._unpack_layer(stream, order)
+        except ImageError as error:
+            if str(error).endswith(LAYER_BOUND):  # a helper process hands back only the text
+                raise ImageTooLarge(str(error)) from None
+            raise
 
-    def _commit(self, staging: Path, new: dict[str, Unpacked], image: StoredImage, reference: str) -> None:
-        """Rename the staged files to their final names, dependencies first."""
-        if not self._name_path(reference).exists() and sum(1 for _ in (self._root / "names").iterdir()) >= MAX_NAMES:
-            raise ImageError(f"image store {self._root}: {MAX_NAMES} names, its bound; collect what is not used")
+    def _commit_layers(self, new: Mapping[str, Unpacked], image: StoredImage, staging: Path) -> None:
+        """Give the staged layers their final names, and the image a record that keeps them."""
+        sync_file_system(staging)  # outside the lock, which every launch needs
+        with self._locked():
+            if not self._is_here(image.image_id):
+                self._write(self._image_path(image.image_id), image, staging)
+            for diff_id, unpacked in new.items():
+                # A layer that another origin has delivered meanwhile may be mounted already, and must stay.
+                if not self._has_layer(diff_id):
+                    self._commit_layer(diff_id, unpacked, staging)
+            sync_directory(self._root / "layers")
 
-        # A layer that another origin has delivered meanwhile may be mounted already, and must stay.
-        new = {diff_id: unpacked for diff_id, unpacked in new.items() if self._layer(diff_id) is None}
-        number = 0
+    def _commit_layer(self, diff_id: str, unpacked: Unpacked, staging: Path) -> None:
+        final = self._layer_path(diff_id)
+        number = 1
         for link in (self._root / "s").iterdir():
-            number = max(number, int(link.name))
-            if link.readlink().parent.name.replace("-", ":", 1) in new:
+            number = max(number, int(link.name) + 1)
+            if link.readlink().parent.name == final.name:
                 link.unlink()  # left by a damaged layer
-        for diff_id, unpacked in new.items():
-            number += 1
-            folder = staging / diff_id.replace(":", "-")
-            record = _LayerRecord(diff_id, number, unpacked)
-            (folder / "layer.json").write_bytes(_sealed(record))
-        sync_file_system(staging)
-        for diff_id in new:
-            final = self._layer_path(diff_id)
-            if final.exists():  # the layer exists, but its record is unreadable
-                final.rename(staging / f"damaged-{final.name}")
-            (staging / final.name).rename(final)
-            known = self._layer(diff_id)
-            assert known is not None
-            (self._root / "s" / str(known.number)).symlink_to(f"../layers/{final.name}/fs")
-        sync_directory(self._root / "layers")
+
+        # The link comes first: after a crash, `open` removes a link without a layer.
+        self._write(staging / final.name / "layer.json", _LayerRecord(diff_id, number, unpacked), staging)
+        (self._root / "s" / str(number)).symlink_to(f"../layers/{final.name}/fs")
         sync_directory(self._root / "s")
-        self._write(self._image_path(image.image_id), image, staging)
-        self._write(self._name_path(reference), _Name(reference, image.image_id), staging)
+        if final.exists():  # the layer exists, but its record is unreadable
+            final.rename(staging / f"damaged-{final.name}")
+        (staging / final.name).rename(final)
+
+    def _commit_image(self, image: StoredImage, reference: str, staging: Path) -> None:
+        with self._locked():
+            is_new = not self._name_path(reference).exists()
+            if is_new and sum(1 for _ in (self._root / "names").iterdir()) >= MAX_NAMES:
+                raise ImageError(f"image store {self._root}: {MAX_NAMES} names, its bound; collect what is not used")
+            self._write(self._image_path(image.image_id), image, staging)
+            self._write(self._name_path(reference), _Name(reference, image.image_id), staging)
 
     def _write(self, path: Path, record: msgspec.Struct, staging: Path) -> None:
         new = staging / path.name
@@ -508,6 +579,14 @@ def free_images(root: Path, missing_bytes: int) -> bool:
     return freed_bytes > 0
 
 
+def find_pulled(store: ImageStore, spec: ContainerSpec, login: Login | None) -> StoredImage | None:
+    """Return the stored image of a registry, if a task with `spec` and `login` may use it without asking there."""
+    reference = parse_image_reference(spec.image)
+    if spec.pull == "always" and not reference.digest:  # an image that is named by its digest never changes
+        return None
+    return store.find(str(reference) + fingerprint(login))
+
+
 def provide(
     store: ImageStore,
     spec: ContainerSpec,
@@ -529,10 +608,15 @@ def provide(
     if reference.is_on_disk:
         source = disk_source(reference, rules, str(scratch) if scratch else None, sandbox)
         return store.add(source, name, origin=reference.path)
-    # An image referenced by digest never changes.
-    found = store.find(name + fingerprint(login)) if spec.pull != "always" or reference.digest else None
+    found = find_pulled(store, spec, login)
     if found is not None:
         return found
     if spec.pull == "never":
         raise ImageError(f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
-    return store.add(RegistrySource(reference, registries, login=login), name, fingerprint(login), reference.registry)
+    return store.add(
+        RegistrySource(reference, registries, login=login),
+        name,
+        fingerprint(login),
+        reference.registry,
+        LAYERS_AT_A_TIME,
+    )

@@ -293,7 +293,7 @@ class TarReader:
                 number -= 1 << (8 * len(field) - 1)
             return number
         digits = field.strip(b" \0").partition(b"\0")[0].strip()
-        if any(digit not in b"01234567" for digit in digits):
+        if digits.strip(b"01234567"):
             raise self._error(f"the header before byte {self.offset} is damaged: {what} is {field!r}")
         return int(digits or b"0", 8)
 

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import os
 import stat
-import threading
 from collections.abc import Callable
 from typing import IO
 
@@ -25,7 +24,7 @@ import msgspec
 from ..pipeline.helper_process import FetchError, answer, order_of, run_in_helper
 from .blob import Blob, Layer, UnpackLimits
 from .directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
-from .errors import FULL_ERRNOS, ImageError
+from .errors import FULL_ERRNOS, LAYER_BOUND, ImageError
 from .tar import BLOCK, CHARACTER, DIRECTORY, FILE, HARD_LINK, SYMLINK, ByteSource, TarEntry, TarReader
 
 WHITEOUT = ".wh."
@@ -39,7 +38,7 @@ IMPLIED_MODE = 0o755
 DISK_BLOCK_BYTES = 4_096
 MAX_RECORD_BYTES = 16 << 20
 """Limit on the `Unpacked` of all layers of an image. The agent's own process decodes them for each launch."""
-_CHUNK_BYTES = 1 << 20
+_CHUNK_BYTES = 1 << 18
 _ZEROS = bytes(_CHUNK_BYTES)
 _CAPABILITY = "security.capability"
 
@@ -148,10 +147,10 @@ class LayerUnpacker:
     def _check(self, entry: TarEntry) -> None:
         self._entries += 1
         if self._entries > self._limits.max_entries:
-            raise ImageError(f"{self._what}: more than {self._limits.max_entries} entries, the bound for one layer")
+            raise ImageError(f"{self._what}: more than {self._limits.max_entries} entries, {LAYER_BOUND}")
         self._content_bytes += entry.size_bytes
         if self._content_bytes > self._limits.max_bytes:
-            raise self._error(entry, f"with it, more than {self._limits.max_bytes} bytes, the bound for one layer")
+            raise self._error(entry, f"with it, more than {self._limits.max_bytes} bytes, {LAYER_BOUND}")
         self._disk_bytes += DISK_BLOCK_BYTES + entry.size_bytes + -entry.size_bytes % DISK_BLOCK_BYTES
 
     # -- one entry --------------------------------------------------------------------------------------------------
@@ -268,16 +267,22 @@ class LayerUnpacker:
 
     def _write(self, folder: int, name: str, entry: TarEntry, archive: TarReader) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-        with os.fdopen(os.open(name, flags, 0o600, dir_fd=folder), "wb", buffering=0) as file:
+        file = os.open(name, flags, 0o600, dir_fd=folder)
+        try:
+            has_holes = False
             while data := archive.read(_CHUNK_BYTES):
-                if data == _ZEROS[: len(data)]:
-                    file.seek(len(data), os.SEEK_CUR)  # leave a hole, which uses no disk space
+                if _ZEROS.startswith(data):
+                    os.lseek(file, len(data), os.SEEK_CUR)  # leave a hole, which uses no disk space
+                    has_holes = True
                     continue
                 view = memoryview(data)
                 while view:
-                    view = view[file.write(view) :]
-            file.truncate()
-            self._set(file.fileno(), entry, 0o600)
+                    view = view[os.write(file, view) :]
+            if has_holes:
+                os.ftruncate(file, entry.size_bytes)
+            self._set(file, entry, 0o600)
+        finally:
+            os.close(file)
 
     def _set(self, descriptor: int, attributes: TarEntry, kept: int) -> None:
         """Set the attributes, owner first, because chown clears setuid bits and capabilities."""
@@ -382,9 +387,11 @@ def unpack_here(blob: ByteSource, order: LayerOrder) -> Unpacked:
 
 def unpack_in_helper(blob: ByteSource, order: LayerOrder) -> Unpacked:
     """Unpack and verify the layer in a helper process. It keeps our privileges, because files have many owners."""
+    from ..pipeline.fetch_context import current_context  # the helper, which starts for each layer, does without it
+
     try:
         return msgspec.convert(
-            run_in_helper(_PROGRAM, order, blob, order.path, threading.Event(), is_file=False), Unpacked
+            run_in_helper(_PROGRAM, order, blob, order.path, current_context().cancelled, is_file=False), Unpacked
         )
     except FetchError as error:
         text = str(error)

@@ -17,7 +17,7 @@ from typing import IO, cast
 import msgspec
 import zstandard
 
-from ..images.blob import Blob, decompressed
+from ..images.blob import Blob, IsalError, decompressed
 from ..images.directory import Parts
 from ..images.errors import ImageError
 from ..images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, ByteSource, TarReader
@@ -35,6 +35,7 @@ _DAMAGED = (
     zstandard.ZstdError,
     lzma.LZMAError,
     zlib.error,
+    IsalError,
     KeyError,
     ValueError,
     RuntimeError,

@@ -22,6 +22,9 @@ def answer_lookup(
     send: Callable[[ImageLookedUp], None],
 ) -> None:
     """Call `find_digest` or `pull_image` on a thread, and `send` the result or the error."""
+    if message.is_repeat:
+        return
+
     launch = message.launch
 
     def work() -> ImageLookedUp:

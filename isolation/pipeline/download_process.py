@@ -13,7 +13,6 @@ import socket
 import ssl
 import sys
 import threading
-import time
 import urllib.error
 import urllib.request
 from contextlib import ExitStack
@@ -21,17 +20,10 @@ from functools import partial
 from typing import IO, Any
 
 from ..outlet import Outlet, connecting_from
-from .helper_process import FetchError, answer, order_of
+from .helper_process import TEMPORARY_STATUSES, FetchError, SourceAway, answer, order_of
 
 MAX_MEMORY_BYTES = 64 << 20
-RETRY_PAUSES_S = (0.2, 2.0)
-"""The pause before each repeat after a temporary failure."""
-TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 _CHUNK_BYTES = _STACK_BYTES = 1 << 20
-
-
-class _Temporary(FetchError):
-    """A repeat may succeed."""
 
 
 class _SchemeGuard(urllib.request.BaseHandler):
@@ -76,16 +68,8 @@ def _proxy_ports() -> set[int]:
 
 
 def download(url: str, file: IO[bytes], max_bytes: int, stall_s: float, tls: ssl.SSLContext | None = None) -> None:
-    """Replace the content of `file` with that of `url`. Raises FetchError, or OSError for the disk."""
-    for pause_s in RETRY_PAUSES_S:
-        try:
-            return _attempt(url, file, max_bytes, stall_s, tls)
-        except _Temporary:
-            time.sleep(pause_s)
-    return _attempt(url, file, max_bytes, stall_s, tls)
-
-
-def _attempt(url: str, file: IO[bytes], max_bytes: int, stall_s: float, tls: ssl.SSLContext | None = None) -> None:
+    """Try once to replace the content of `file` with that of `url`. Raises SourceAway if a repeat may succeed, else
+    FetchError, or OSError for the disk."""
     file.seek(0)
     file.truncate()
     request = urllib.request.Request(url, headers={"User-Agent": "mesos-actor"})
@@ -98,19 +82,19 @@ def _attempt(url: str, file: IO[bytes], max_bytes: int, stall_s: float, tls: ssl
                     raise FetchError(text)
                 file.write(chunk)
             if response.length:
-                raise _Temporary(f"the connection ended {response.length} bytes before the end of the file")
+                raise SourceAway(f"the connection ended {response.length} bytes before the end of the file")
     except urllib.error.HTTPError as error:
         error.close()
-        kind = _Temporary if error.code in TEMPORARY_STATUSES else FetchError
+        kind = SourceAway if error.code in TEMPORARY_STATUSES else FetchError
         raise kind(f"the server answered {error.code} {http.client.responses.get(error.code, '')}") from None
     except (urllib.error.URLError, http.client.HTTPException, ConnectionError, TimeoutError, ssl.SSLError) as error:
         cause = error.reason if isinstance(error, urllib.error.URLError) else error
         if isinstance(cause, TimeoutError):
-            raise FetchError(f"the server sent nothing for {stall_s:g} s (fetcher_stall_timeout)") from None
+            raise SourceAway(f"the server sent nothing for {stall_s:g} s") from None
         if isinstance(cause, ssl.SSLCertVerificationError):
             text = f"the server's certificate is not trusted ({cause.verify_message}); see SSL_CERT_FILE of the agent"
             raise FetchError(text) from None
-        raise _Temporary(f"the download failed: {getattr(cause, 'strerror', '') or type(cause).__name__}") from None
+        raise SourceAway(f"the download failed: {getattr(cause, 'strerror', '') or type(cause).__name__}") from None
     except (ValueError, OverflowError):
         raise FetchError("the URL, or the one to which the server redirects, is malformed") from None
 

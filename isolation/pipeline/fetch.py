@@ -21,11 +21,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from io import BufferedRandom, BufferedReader
 from pathlib import Path
-from typing import NamedTuple
+from typing import IO, NamedTuple
 from urllib.parse import unquote, urlsplit
 from weakref import WeakValueDictionary
 
 from ...protocol.container_settings import ContainerSettings
+from ...protocol.fetching import READ_TIMEOUT_S, Progress
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import Uri
@@ -36,6 +37,7 @@ from ..host_paths.rights import Hidden, Reader, ReadRules
 from ..images.errors import FULL_ERRNOS
 from ..outlet import Outlet
 from ..portable_calls import memfd_create
+from .fetch_context import current_context
 from .fetch_target import ArchiveOrder, FetchTarget, is_archive, is_zip, relative_parts, unpack_in_helper
 from .helper_process import FetchError, run_in_helper
 
@@ -143,7 +145,7 @@ class Downloads:
 
     @contextlib.contextmanager
     def _claim(self, key: Key, cancelled: threading.Event) -> Iterator[None]:
-        with self._changed:
+        with current_context().standing_aside(), self._changed:
             while not self._changed.wait_for(lambda: key not in self._claimed, _POLL_S):
                 if cancelled.is_set():
                     raise FetchError("cancelled")
@@ -160,20 +162,32 @@ class Downloads:
     ) -> Opened:
         import tempfile  # most agents never download
 
+        context = current_context()
         order = {
             "url": uri.path,
             "max_bytes": max_bytes,
             **access,
-            "stall_s": self.settings.fetcher_stall_timeout_ms / 1_000,
+            "stall_s": min(READ_TIMEOUT_S, self.settings.fetcher_stall_timeout_ms / 1_000),
             "environment": {name: value for name, value in os.environ.items() if name.lower() in VARIABLES},
         }
         with tempfile.TemporaryFile(dir=sandbox.parent) as file:
             self._in_use[sandbox] = file
-            run_in_helper(_PROGRAM, order, file, "/", cancelled, is_file=True)
+            with context.fetching(f"downloading {public_name(uri)}") as progress:
+                context.retry(partial(_attempt_download, order, file, cancelled, progress))
             with reopened(file.fileno()) as content:
                 verify(content, uri.sha256)
             self._in_use[sandbox] = content = reopened(file.fileno())
             return content
+
+
+def _attempt_download(order: object, file: IO[bytes], cancelled: threading.Event, progress: Progress) -> None:
+    def has_advanced() -> bool:
+        return progress.count(os.fstat(file.fileno()).st_size)
+
+    try:
+        run_in_helper(_PROGRAM, order, file, "/", cancelled, is_file=True, has_advanced=has_advanced)
+    finally:
+        has_advanced()
 
 
 def reopened(descriptor: int) -> BufferedReader:

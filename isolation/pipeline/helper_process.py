@@ -8,6 +8,7 @@ the agent exits.
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import importlib.util
 import json
 import os
@@ -30,8 +31,13 @@ from ..images.tar import ByteSource
 MAX_SECONDS = 1_800
 """The CPU time limit. Also the wall-clock limit, apart from the time in which a stream is still being piped in."""
 NICENESS = 15
+TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
+"""The HTTP answers that mean SourceAway."""
 _POLL_S = 0.1
 _CHUNK_BYTES = 1 << 18
+_PIPE_BYTES = 1 << 20
+_MALLOC_SETTINGS = {"MALLOC_TRIM_THRESHOLD_": str(16 << 20), "MALLOC_MMAP_THRESHOLD_": str(4 << 20)}
+"""Without these, glibc returns each large buffer to the kernel, which must then clear new pages for the next."""
 
 
 class FetchError(Exception):
@@ -42,17 +48,36 @@ class FetchError(Exception):
         self.full = full
 
 
+class SourceAway(FetchError):
+    """A temporary error, after which a repeat may succeed. `retry_after_s` is the pause that the server asks for."""
+
+    def __init__(self, text: str, retry_after_s: float = 0) -> None:
+        super().__init__(text)
+        self.retry_after_s = retry_after_s
+
+
 def run_in_helper(
-    program: str, order: Any, source: IO[bytes] | ByteSource, cwd: str, cancelled: threading.Event, *, is_file: bool
+    program: str,
+    order: Any,
+    source: IO[bytes] | ByteSource,
+    cwd: str,
+    cancelled: threading.Event,
+    *,
+    is_file: bool,
+    has_advanced: Callable[[], bool] = lambda: False,
 ) -> Any:
     """Run `program`, Python code that ends by calling `answer`, with the request `order` in the directory `cwd`.
     `source` is its standard input: an open file, or a stream to pipe in if `is_file` is False. Blocks, and kills the
-    process when `cancelled` is set. Returns the reply.
+    process when `cancelled` is set. The time limit begins again whenever `has_advanced`, which is polled, says so.
+    Returns the reply.
 
     Raises FetchError, OSError if the process cannot start, and any error from reading `source`.
     """
-    # Locate the packages without importing them: most agents never need the last three.
-    specs = [importlib.util.find_spec(name) for name in ("mesos_actor", "msgspec", "zstandard", "jinja2", "markupsafe")]
+    # Locate the packages without importing them: most agents never need most of them.
+    specs = [
+        importlib.util.find_spec(name)
+        for name in ("mesos_actor", "msgspec", "isal", "zstandard", "jinja2", "markupsafe")
+    ]
     paths = dict.fromkeys(str(Path(spec.origin).parents[1]) for spec in specs if spec is not None and spec.origin)
     process = subprocess.Popen(
         [sys.executable, "-I", "-S", "-X", "utf8", "-c", f"import sys; sys.path += {list(paths)!r}; {program}"],
@@ -60,13 +85,13 @@ def run_in_helper(
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         cwd=cwd,
-        env={"ORDER": msgspec.json.encode(order).decode()},
+        env={**_MALLOC_SETTINGS, "ORDER": msgspec.json.encode(order).decode()},
     )
     with process:
         try:
             if not is_file:
                 _pass_on(source, process, cancelled)
-            out, err = _end_of(process, cancelled)
+            out, err = _end_of(process, cancelled, has_advanced)
         except BaseException:
             process.kill()
             raise
@@ -74,6 +99,8 @@ def run_in_helper(
         answer = json.loads(out)
     except ValueError:
         raise FetchError(_why(process.returncode, err)) from None
+    if "away" in answer:
+        raise SourceAway(answer["away"])
     if "error" in answer:
         raise FetchError(answer["error"], answer["full"])
     return answer["result"]
@@ -82,6 +109,8 @@ def run_in_helper(
 def _pass_on(source: ByteSource, process: subprocess.Popen[bytes], cancelled: threading.Event) -> None:
     assert process.stdin is not None
     os.set_blocking(process.stdin.fileno(), False)
+    with contextlib.suppress(PermissionError):  # above the user's limit, the pipe stays small and is only slower
+        fcntl.fcntl(process.stdin, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
     with contextlib.suppress(BrokenPipeError):  # the helper has exited and reports the reason
         while not cancelled.is_set() and (data := source.read(_CHUNK_BYTES)):
             _write_all(process.stdin.fileno(), data, cancelled)
@@ -103,7 +132,9 @@ def _write_all(pipe: int, data: bytes, cancelled: threading.Event) -> None:
             raise FetchError(f"it takes more than {MAX_SECONDS} s")
 
 
-def _end_of(process: subprocess.Popen[bytes], cancelled: threading.Event) -> tuple[bytes, bytes]:
+def _end_of(
+    process: subprocess.Popen[bytes], cancelled: threading.Event, has_advanced: Callable[[], bool]
+) -> tuple[bytes, bytes]:
     began_s = time.monotonic()
     while True:
         if cancelled.is_set():
@@ -111,6 +142,8 @@ def _end_of(process: subprocess.Popen[bytes], cancelled: threading.Event) -> tup
         try:
             return process.communicate(timeout=_POLL_S)
         except subprocess.TimeoutExpired:
+            if has_advanced():
+                began_s = time.monotonic()
             if time.monotonic() - began_s > MAX_SECONDS:
                 raise FetchError(f"it takes more than {MAX_SECONDS} s") from None
 
@@ -162,6 +195,8 @@ def answer(
     try:
         with open(0, "rb", closefd=False) as source:
             told = {"result": work(source)}
+    except SourceAway as error:
+        told = {"away": str(error)}
     except FetchError as error:
         told = {"error": str(error), "full": error.full}
     except MemoryError:

@@ -1,8 +1,9 @@
 """Prepares a launch: creates the sandbox, fetches files, runs the isolators, and builds the launcher's `Program`.
 
 Most launches are prepared on the loop, with one mkdir and a few system calls by the isolators. A launch that fetches
-more than a few small files that it carries, or has a slow isolator, uses a thread. The result is always delivered once,
-on the loop. If the launch was cancelled meanwhile, the caller must clean up.
+more than a few small files that it carries, or has a slow isolator, uses a thread, except while it waits for a pull
+(pulls.py). The result is always delivered once, on the loop.
+If the launch was cancelled meanwhile, the caller must clean up.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import functools
 import os
 import signal
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from pathlib import Path
 
 import msgspec
@@ -43,6 +44,7 @@ from .command import (
     umask_of,
 )
 from .fetch import Sources, fetch, write_carried
+from .fetch_context import FetchContext
 from .helper_process import FetchError
 from .isolator import Contribution, Isolation, IsolatorError, context_of
 from .own_view import AccountFiles, has_own_mounts_on_host, with_own_cgroup
@@ -72,6 +74,22 @@ def _needs_fetcher(launch: LaunchContainer) -> bool:
 
 def _explain(error: FetchError) -> IsolatorError:
     return IsolatorError("fetch-full" if error.full else "fetch", str(error))
+
+
+@contextlib.contextmanager
+def _preparing(context: FetchContext) -> Generator[None]:
+    """Let the context watch and cancel the block, and turn every error into an IsolatorError."""
+    try:
+        with context.entered(), cancelled_by(context.cancelled):
+            yield
+    except FetchError as error:
+        raise _explain(error) from None
+    except CommandError as error:
+        raise IsolatorError("spawn", str(error)) from None
+    except IsolatorError:
+        raise
+    except Exception as error:  # noqa: BLE001 - a bug of ours must not leave the launch without an answer
+        raise IsolatorError("fetch", f"internal error while preparing the launch: {error!r}") from None
 
 
 def may_reuse_container(launch: LaunchContainer) -> bool:
@@ -203,23 +221,31 @@ class Preparation:
             raise IsolatorError("host", f"cannot prepare the task's home, secrets and privacy: {error}") from None
         return added
 
-    def fetch_and_prepare(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> Contribution:
-        """Fetch the files, then prepare the isolators. Blocks if the launch `is_slow`. Raises only IsolatorError."""
-        try:
+    def new_fetch_context(self) -> FetchContext:
+        """Return a context with the agent's present `fetcher_stall_timeout`."""
+        return FetchContext(self._sources.downloads.settings.fetcher_stall_timeout_ms / 1_000)
+
+    def fetch_and_prepare(
+        self, launch: LaunchContainer, sandbox: Sandbox, context: FetchContext
+    ) -> Contribution | None:
+        """Fetch the files, then prepare the isolators. Returns None if the image must be pulled first; then go on with
+        `prepare_after_pull`. Blocks. Raises only IsolatorError."""
+        with _preparing(context):
             if _needs_fetcher(launch):
-                self._fetch(launch, sandbox, cancelled)
-            if cancelled.is_set():
-                raise IsolatorError("fetch", "cancelled")
-            with cancelled_by(cancelled):
-                return self.contribution(launch, sandbox, cancelled)
-        except FetchError as error:
-            raise _explain(error) from None
-        except CommandError as error:
-            raise IsolatorError("spawn", str(error)) from None
-        except IsolatorError:
-            raise
-        except Exception as error:  # noqa: BLE001 - a bug of ours must not leave the launch without an answer
-            raise IsolatorError("fetch", f"internal error while preparing the launch: {error!r}") from None
+                self._fetch(launch, sandbox, context.cancelled)
+            context.check()
+            if launch.command.image and self._isolation.needs_pull(launch):
+                return None
+            return self.contribution(launch, sandbox, context.cancelled)
+
+    def prepare_after_pull(self, launch: LaunchContainer, sandbox: Sandbox, context: FetchContext) -> Contribution:
+        """Prepare the isolators without asking the registry again. Blocks. Raises only IsolatorError."""
+        assert launch.command.container is not None
+        container = msgspec.structs.replace(launch.command.container, pull="missing")
+        command = msgspec.structs.replace(launch.command, container=container)
+        with _preparing(context):
+            context.check()
+            return self.contribution(msgspec.structs.replace(launch, command=command), sandbox, context.cancelled)
 
     def _fetch(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> None:
         owner = sandbox.owner

@@ -23,6 +23,7 @@ from ..resources.bundle import Resources
 from .access import AccessTable, HttpSecret, PublishedKeys, SecretValue
 from .base import Message, Value
 from .bounds import All, Data, Few, Id, Indexes, Many, Text
+from .containers import FetchState
 from .history import LaunchOrigin
 from .operations import ResourceState
 from .values import AgentInfo, Condition, ContainerSpec, ExecutorInfo, FrameworkInfo, Task, TaskReport
@@ -109,7 +110,7 @@ MAX_SLOW_STARTS = 100
 
 
 class SlowStart(Value, frozen=True):
-    """Tasks of one framework whose starts hang on an agent for the same cause."""
+    """Tasks of one framework whose starts hang or wait on an agent for the same cause."""
 
     framework_id: Id[FrameworkId]
     task_ids: Few[Id[TaskId]]
@@ -117,6 +118,7 @@ class SlowStart(Value, frozen=True):
     """What they wait for. It names a path, so it is shown only to those who see the framework."""
     since_us: int
     """Microseconds since 1970 on the agent's clock."""
+    fetch: FetchState = FetchState.NONE
 
 
 class Pong(Message, frozen=True):

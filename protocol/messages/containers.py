@@ -6,6 +6,7 @@ delay a launch, or report an OOM kill.
 
 from __future__ import annotations
 
+import enum
 from typing import Annotated, Literal
 
 from msgspec import Meta
@@ -153,17 +154,28 @@ class MeasureContainers(Message, frozen=True):
 # -- containerizer to agent -----------------------------------------------------------------------------------------
 
 
+class FetchState(enum.StrEnum):
+    """Whether a start waits for an image, a download or a workdir, and whether bytes arrive."""
+
+    NONE = ""
+    ADVANCING = "advancing"
+    STALLED = "stalled"
+
+
 class FindDigest(Message, frozen=True):
     """Find the digest that this launch would pull, and launch nothing. Answer: ImageLookedUp, with its container id."""
 
     launch: LaunchContainer
     pulls: bool = False
     """Get the image onto the host instead. The answer then has no digest."""
+    is_repeat: bool = False
+    """The leader still waits for this pull. The answer, if any, has the pull's progress."""
 
 
 class PullImage(Message, frozen=True):
     """Service: get an image onto a host that runs a task of the service. Answer: OperationResult, at once. While its
-    reason is `pending`, repeat the request. `unsupported`: the host runs no such image. `failed`: the pull has."""
+    reason is `pending` or `advancing`, repeat the request; the text has the progress. `unsupported`: the host runs no
+    such image. `failed`: the pull has."""
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
@@ -183,6 +195,9 @@ class ImageLookedUp(Message, frozen=True):
     """Whether the registry has answered that it has no such image for this login."""
     data_paths: Few[Id[str]] = ()
     """For an image that was named by its digest: the paths that it declares with VOLUME."""
+    fetch: FetchState = FetchState.NONE
+    """If set, the pull goes on, and another answer follows."""
+    progress: Text = ""
 
 
 class ImageFacts(Value, frozen=True):
@@ -203,12 +218,13 @@ class ContainerStarted(Message, frozen=True):
 
 
 class SlowContainer(Value, frozen=True):
-    """A container whose start hangs."""
+    """A container whose start hangs, or waits for a fetch."""
 
     container_id: ContainerId
     text: str
-    """What the start waits for, with the path."""
+    """What the start waits for, with the path or the progress."""
     since_us: int
+    fetch: FetchState = FetchState.NONE
 
 
 class ReportSlowStarts(Message, frozen=True):

@@ -271,6 +271,15 @@ class FromExecutor(Message, frozen=True):
     data: Data
 
 
+class TasksFetching(Message, frozen=True):
+    """These tasks wait for their image, a download or their workdir. Repeated for as long as they do."""
+
+    task_ids: Few[Id[TaskId]]
+    text: Text
+    """The progress, for people."""
+    is_advancing: bool
+
+
 class AgentLost(Message, frozen=True):
     """An agent is unreachable or gone. Updates for its tasks arrive before or after this message."""
 

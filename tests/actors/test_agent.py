@@ -790,6 +790,17 @@ def test_the_time_to_register_begins_after_the_pull_of_an_image(bench: Bench) ->
     assert bench.timers[f"executor:{container}"] == bench.now_us + 60_000_000
 
 
+def test_the_time_limit_of_an_executors_task_begins_after_the_pull(bench: Bench) -> None:
+    info = replace(RUNNER, command=Command(("run",), container=ContainerSpec("large")))
+    task = replace(custom("a", executor=info), max_completion_ms=1_234)
+    container = only(LaunchContainer, bench.tell(M1, run(task))).container_id
+    assert bench.now_us + 1_234_000 not in bench.timers.values()
+
+    bench.port(ContainerStarted(container, 7))
+
+    assert bench.now_us + 1_234_000 in bench.timers.values()
+
+
 def test_an_executors_end_ends_its_tasks(bench: Bench) -> None:
     container = with_executor(bench, custom("a"), custom("b"))
     bench.tell(EXECUTOR, news("a", TaskState.FINISHED, "1"))

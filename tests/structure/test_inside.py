@@ -144,7 +144,7 @@ JOINS = {
     "images/store._image_path": "a digest that was checked",
     "images/store._name_path": "a digest that we made",
     "images/store._unpack": "a digest that was checked",
-    "images/store._commit": "digests that were checked, and numbers",
+    "images/store._commit_layer": "digests that were checked, and numbers",
     "images/store._write": "our own names",
     "images/store.hold": "through directory_name, and a layer's number",
     "images/store.release": "through directory_name",

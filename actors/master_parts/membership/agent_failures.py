@@ -14,7 +14,6 @@ from mesos_actor._version import __version__
 
 from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId
 from ....protocol.messages.agents import (
-    MAX_SLOW_STARTS,
     KillTask,
     Ping,
     Pong,
@@ -53,6 +52,7 @@ from ..reconciliation import announcer_of_loss, explicit, patience_ms, status_of
 from ..sessions import Sessions
 from . import removals
 from .history import History
+from .slow_starts import apply_slow_starts
 
 STAGING_DOUBT_US = 10_000_000
 """A task that has had no update this long after its launch is reconciled with its agent."""
@@ -322,7 +322,7 @@ class AgentFailures(TermPart):
             entry.access_digest = message.access_digest
             entry.keys_digest = message.keys_digest
             entry.has_unsaved_results = message.has_unsaved_results
-            entry.slow_starts = message.slow_starts[:MAX_SLOW_STARTS]
+            apply_slow_starts(ctx, self.cluster, entry, message.slow_starts)
             entry.idle_tasks = message.idle_tasks
             entry.send_access(ctx, self.term.number, self.cluster.access)
             entry.send_keys(ctx, self.term.number, self.cluster.keys)

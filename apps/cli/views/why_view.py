@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from ....protocol.rows import JsonObject
     from ....protocol.rows.explanations import ExplainedJob, Explanation, HostRefusal
     from ....protocol.rows.jobs import JobRow
+    from ....protocol.rows.tasks import TaskRow
 
 
 MAX_NAMED = 3
@@ -57,6 +59,16 @@ def print_answer(
                 print(*style.wrap(printable(line)), sep="\n  ")
     if recent := [event for row in rows for event in _events_of(row)]:
         print("recent events:", *event_texts(recent, style, names, sums_up=not in_full), sep="\n")
+
+
+def print_fetches(staging: Sequence[TaskRow]) -> None:
+    """Print how far the images and files have come for which these tasks wait."""
+    counts = Counter((task["hostname"], task["message"]) for task in staging if task["message"])
+    for (host, progress), count in counts.most_common(MAX_TEXTS):
+        tasks = "1 task has" if count == 1 else f"{count:,} tasks have"
+        print(printable(f"{tasks} not started yet, because {host} is {progress}."))
+    if len(counts) > MAX_TEXTS:
+        print(f"Further tasks wait likewise; see: mesos-actor show {id_number(staging[0]['framework_id'])}")
 
 
 def waiting_reason(rows: Sequence[Explanation]) -> str:

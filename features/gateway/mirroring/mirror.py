@@ -250,8 +250,11 @@ def _task(state: MirroredState, row: TaskRow, events: list[Event]) -> None:
     before = state.tasks.get(row.number)
     state.put_task(row)
     if before is not None:
-        if row.history != before.history:
-            events += [TaskUpdated(row, transition) for transition in _news(before.history, row.history)]
+        known = before.history
+        if known[0][:2] == row.history[0][:2]:  # the first step's message follows a fetch, which is no transition
+            known = (row.history[0], *known[1:])
+        if row.history != known:
+            events += [TaskUpdated(row, transition) for transition in _news(known, row.history)]
         return
     agent = state.agents.get(row.agent_id)
     since_us = 0 if agent is None else max(agent.row.registered_us, agent.row.reregistered_us)

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 LOOK_AGAIN_S = 0.5
 """Polling interval while waiting for an update."""
+PROGRESS_S = 10.0
+"""The time between two lines about a pull."""
 PATIENCE_S = 3.0
 """Shorter delays of an update are not reported, because every copy has to wait for an offer."""
 
@@ -150,6 +152,13 @@ def _is_up_to_date(row: Mapping[str, Any]) -> bool:
     return bool(healthy == row["instances"] and update["done"])
 
 
+def _tell_of_fetch(cluster: Connection, framework_id: str) -> None:
+    """Tell how far the image or the files have come for which a copy waits, if one does."""
+    staging = cluster.query("tasks", {"framework_id": framework_id, "state": "STAGING"})
+    if task := next((task for task in staging if task["message"]), None):
+        tell(f"{task['task_id']} on {task['hostname']}: {task['message']}")
+
+
 def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) -> None:
     """Return when every copy runs the version and is healthy, or its canaries wait for promotion. Raises
     MesosActorError when the update has failed, or a new service does not come up."""
@@ -157,6 +166,7 @@ def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) ->
     told = ""
     last = ""
     since_s = time.monotonic()
+    progress_due_s = since_s + PROGRESS_S / 2
     with activity(f"waiting for {name}") as shown:
         while True:
             row = instruct_service(cluster, the_service(cluster, framework_id), {"do": "show", "brief": True})
@@ -185,4 +195,7 @@ def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) ->
             if problem and problem != told and time.monotonic() - since_s > PATIENCE_S:
                 tell(problem)
                 told = problem
+            if time.monotonic() >= progress_due_s:
+                progress_due_s = time.monotonic() + PROGRESS_S
+                _tell_of_fetch(cluster, framework_id)
             time.sleep(LOOK_AGAIN_S)

@@ -38,6 +38,7 @@ class _Pull(msgspec.Struct):
     ask_at_us: int = 0
     failures: int = 0
     error: str = ""
+    progress: str = ""
     is_done: bool = False
 
 
@@ -62,7 +63,8 @@ class ImagePulls:
             key = (copy.agent_id, image)
             pull = self._pulls.setdefault(key, self._earlier.get(key) or _Pull())
             if not pull.is_done:
-                awaited = pull.error or f"the host of {copy.task_id} is pulling {image.container.image}"
+                activity = pull.progress or f"pulling {image.container.image}"
+                awaited = pull.error or f"the host of {copy.task_id} is {activity}"
         return awaited
 
     def _new_images(self, copy: Copy) -> list[_Image]:
@@ -104,6 +106,11 @@ class ImagePulls:
             pull.failures += 1
             if pull.failures >= spec.update.max_failures:
                 self._state.fail_rollout(pull.error)
+        else:
+            pull.progress = result.text
+            if result.reason == "advancing":
+                pull.error = ""
+                self._state.await_fetch(now_us)
 
 
 def _images_of(version: Version) -> Iterator[_Image]:

@@ -318,6 +318,11 @@ class Service(Framework):
         elif status.agent_id and must_be_killed(status.state):
             self.kill(status.task_id, status.agent_id)
 
+    def on_fetching(self, task_ids: Sequence[TaskId], text: str, is_advancing: bool) -> None:
+        if is_advancing and any(map(self.state.is_of_new_version, task_ids)):
+            self.state.await_fetch(self._now_us())
+            self._persist_changes()
+
     def _update_copy(self, status: Status) -> None:
         self.host_ports.note(status, self.now_s)
         if status.outdated:

@@ -28,6 +28,8 @@ from .copies import Copy, Kills, Successor, Trial, holder_of, is_over, is_own_fa
 from .desired import FAILED, GOOD, DesiredService
 from .version import MAIN, Version
 
+FETCH_STEP_US = 10_000_000
+"""A fetch moves a rollout's deadline in steps of this size, because each step is a write to the masters' log."""
 RELAPSE_US = 20_000_000
 """An update fails if a copy that was healthy on the new version stays unready this long."""
 CUT_OFF = (
@@ -321,6 +323,18 @@ class ServiceState(DesiredService):
             self.fail_rollout(f"{late[0]} is no longer ready: {self.unready.get(late[0], 'Its checks do not pass')}")
         elif trial.since_us and now_us >= self._deadline_us(unhealthy):
             self._miss_deadline(healthy, unhealthy)
+
+    def is_of_new_version(self, task_id: TaskId) -> bool:
+        """Whether the task, or the main task of this sidecar, runs the wanted version."""
+        main_id, _ = part_of(task_id)
+        copy = self.by_task.get(main_id)
+        return copy is not None and (holder_of(copy, main_id) is copy.successor or not self.is_behind(copy))
+
+    def await_fetch(self, now_us: int) -> None:
+        """Begin the rollout's deadline again, because an image or a file of the new version is arriving."""
+        if 0 < self.trial.since_us < now_us:
+            self.trial.since_us = now_us + FETCH_STEP_US
+            self._persist_trial()
 
     def _deadline_us(self, unhealthy: Sequence[Copy | Successor]) -> int:
         """A task that is ready in time may still become healthy."""

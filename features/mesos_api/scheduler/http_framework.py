@@ -53,6 +53,7 @@ from ....protocol.messages.scheduler import (
     Subscribe,
     Subscribed,
     Suppress,
+    TasksFetching,
     Teardown,
     ToExecutor,
     Unsubscribe,
@@ -449,6 +450,10 @@ class HttpFramework(Actor):
             "data": message.data,
         }
         self.events(ctx, {"type": "MESSAGE", "message": told})
+
+    @handles(TasksFetching, sender=Sender.ANYBODY)
+    def on_tasks_fetching(self, ctx: Context, sender: Address, message: TasksFetching) -> None:
+        """Mesos has no event for the progress of a fetch."""
 
     @handles(AgentLost, sender=Sender.ANYBODY)
     def on_agent_lost(self, ctx: Context, sender: Address, message: AgentLost) -> None:

@@ -15,7 +15,9 @@ from typing import IO
 from msgspec.structs import replace
 
 from ....isolation.pipeline.fetch import reopened, verify
+from ....isolation.pipeline.fetch_context import current_context
 from ....isolation.pipeline.helper_process import FetchError
+from ....protocol.fetching import SILENT_S, Progress
 from ....protocol.flow import PIECE_BYTES, STORE_WINDOW_BYTES, Download, Flow
 from ....protocol.ids import Address, FrameworkId, OperationId, Principal, local
 from ....protocol.messages.base import Message
@@ -27,8 +29,7 @@ from ....protocol.validation.workdirs import WorkdirName
 
 ACCEPTS: Mapping[type[Message], Sender] = {WorkdirPiece: Sender.PORT}
 AGENT = local("agent")
-STALL_S = 600
-"""A download outlasts a change of leader, and any outage that its host outlasts."""
+_NO_ANSWER = "the masters do not answer (see: mesos-actor status)"
 _POLL_S = 0.1
 
 
@@ -75,7 +76,9 @@ class WorkdirsPort:
         with tempfile.TemporaryFile(dir=directory) as file:
             self._inboxes[token] = SimpleQueue()
             try:
-                self._copy(template, download, file, cancelled)
+                with current_context().fetching("downloading the workdir") as progress:
+                    progress.total_bytes = name.size_bytes
+                    self._copy(template, download, file, cancelled, progress)
             finally:
                 del self._inboxes[token]
                 with self._lock:
@@ -86,14 +89,16 @@ class WorkdirsPort:
                 verify(content, name.sha256)
             return reopened(file.fileno())
 
-    def _copy(self, template: ReadWorkdir, download: Download, file: IO[bytes], cancelled: threading.Event) -> None:
+    def _copy(
+        self, template: ReadWorkdir, download: Download, file: IO[bytes], cancelled: threading.Event, progress: Progress
+    ) -> None:
         token = template.operation_id
         heard_s = time.monotonic()
         while not download.is_complete:
             if cancelled.is_set() or self._is_closed:
                 raise FetchError("cancelled")
-            if time.monotonic() >= heard_s + STALL_S:
-                raise FetchError(f"the masters have not answered for {STALL_S} s; see: mesos-actor status")
+            if time.monotonic() >= heard_s + SILENT_S and (failure := progress.record_error(_NO_ANSWER)):
+                raise FetchError(failure)
             with self._lock:
                 offsets = [piece.start for piece in download.next_requests(time.monotonic())]
             for offset in offsets:
@@ -110,6 +115,7 @@ class WorkdirsPort:
             with self._lock:
                 pieces = download.add(int(answer.operation_id.partition("-")[2]), answer.data, heard_s)
             file.writelines(pieces)
+            progress.count(file.tell())
 
     def _send(self, request: ReadWorkdir) -> None:
         if not self._is_closed:

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import base64
 import socket
 import ssl
 import subprocess
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
-from urllib.parse import parse_qs, urlsplit
 
 import pytest
 from urllib3.exceptions import SSLError
@@ -24,86 +20,16 @@ from mesos_actor.isolation.images.logins import Login
 from mesos_actor.isolation.images.manifest import decoded
 from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource, look_up_image
 from mesos_actor.isolation.images.store import ImageStore, StoredImage, provide
+from mesos_actor.isolation.pipeline import fetch_context
 from mesos_actor.protocol.messages.values import ContainerSpec
-from mesos_actor.protocol.validation.image_reference import ImageReference, parse_image_reference
-from tests.isolation.images.image_files import archive, blobs_of, docker_archive, member, sha
+from mesos_actor.protocol.validation.image_reference import parse_image_reference
+from tests.isolation.images.fake_registry import LAYER, Registry
+from tests.isolation.images.image_files import docker_archive, sha
 
 pytestmark = pytest.mark.zmq
 """It opens real sockets on loopback, as that mark says."""
 
-LAYER = archive(member("file", bytes(range(256)) * 400))
 USER = ("me", "secret")
-
-
-class Registry:
-    """Serves `blobs` and `tags` of the repository team/app. Faults: set what `fault` returns for a request."""
-
-    def __init__(self) -> None:
-        manifest, self.blobs = blobs_of([LAYER], packed=False, Cmd=["run"])
-        self.tags = {"v1": manifest}
-        self.token = ""
-        self.user: tuple[str, str] | None = None
-        self.requests: list[tuple[str, str]] = []
-        self.fault: Callable[[Any, str], bool] = lambda handler, path: False
-        registry = self
-
-        class Handler(BaseHTTPRequestHandler):
-            protocol_version = "HTTP/1.1"
-
-            def log_message(self, format: str, *args: object) -> None:
-                """Silent."""
-
-            def do_GET(self) -> None:
-                registry.requests.append((self.path, self.headers.get("Authorization", "")))
-                if not registry.fault(self, self.path):
-                    registry.answer(self)
-
-            def tell(self, status: int, body: bytes = b"", **headers: str) -> None:
-                self.send_response(status)
-                for name, value in headers.items():
-                    self.send_header(name.replace("_", "-"), value)
-                self.send_header("Content-Length", str(len(body)))
-                self.end_headers()
-                self.wfile.write(body)
-
-        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        self.server.daemon_threads = True
-        self.host = f"127.0.0.1:{self.server.server_address[1]}"
-        self.thread = threading.Thread(target=self.server.serve_forever, kwargs={"poll_interval": 0.01})
-        self.thread.start()
-
-    def close(self) -> None:
-        self.server.shutdown()
-        self.thread.join()
-        self.server.server_close()
-
-    def answer(self, handler: Any) -> None:
-        parts = urlsplit(handler.path)
-        if parts.path == "/token":
-            self.give_token(handler, parse_qs(parts.query))
-            return
-        if self.token and handler.headers.get("Authorization") != f"Bearer {self.token}":
-            challenge = f'Bearer realm="http://{self.host}/token",service="reg",scope="repository:team/app:pull"'
-            handler.tell(401, b'{"errors":[{"code":"UNAUTHORIZED"}]}', WWW_Authenticate=challenge)
-            return
-        kind, _, name = parts.path.removeprefix("/v2/team/app/").partition("/")
-        body = self.blobs.get(name) if kind == "blobs" else self.tags.get(name, self.blobs.get(name))
-        if body is None:
-            handler.tell(404, b'{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}')
-            return
-        wanted = handler.headers.get("Range", "").removeprefix("bytes=").removesuffix("-")
-        if wanted and kind == "blobs":
-            handler.tell(206, body[int(wanted) :])
-        else:
-            handler.tell(200, body)
-
-    def give_token(self, handler: Any, query: dict[str, list[str]]) -> None:
-        assert query == {"service": ["reg"], "scope": ["repository:team/app:pull"]}
-        expected = "" if self.user is None else "Basic " + base64.b64encode(":".join(self.user).encode()).decode()
-        if handler.headers.get("Authorization", "") != expected:
-            handler.tell(401, b"{}")
-        else:
-            handler.tell(200, b'{"token": "' + self.token.encode() + b'"}')
 
 
 @pytest.fixture
@@ -124,11 +50,16 @@ Pull = Callable[..., StoredImage]
 
 
 @pytest.fixture
-def pull(registry: Registry, store: ImageStore) -> Pull:
-    def pulling(tag: str = ":v1", login: Login | None = None, **options: Any) -> StoredImage:
+def pull(registry: Registry, store: ImageStore, monkeypatch: pytest.MonkeyPatch) -> Pull:
+    monkeypatch.setattr(fetch_context, "FIRST_PAUSE_S", 0)
+
+    def pulling(
+        tag: str = ":v1", login: Login | None = None, stall_timeout_s: float = 60, **options: Any
+    ) -> StoredImage:
         reference = parse_image_reference(f"{registry.host}/team/app{tag}")
-        source = RegistrySource(reference, RegistryOptions(**{"pause_s": 0.001, **options}), login=login)
-        return store.add(source, str(reference))
+        source = RegistrySource(reference, RegistryOptions(**options), login=login)
+        with fetch_context.FetchContext(stall_timeout_s).entered():
+            return store.add(source, str(reference))
 
     return pulling
 
@@ -164,12 +95,8 @@ def test_unknown_image_is_told_in_the_registrys_words(pull: Pull) -> None:
 
 
 def test_registry_that_is_not_there_is_reported() -> None:
-    reference = ImageReference("docker", "127.0.0.1:1", "app", "v1")
-    source = RegistrySource(reference, RegistryOptions(pause_s=0.001))
-
     with pytest.raises(ImageError, match=r"127\.0\.0\.1:1 cannot be reached"):
-        source.resolve()
-    source.close()
+        look_up_image("127.0.0.1:1/app:v1", RegistryOptions(), None)
 
 
 def test_layer_that_breaks_off_is_taken_up_where_it_broke(pull: Pull, registry: Registry) -> None:
@@ -222,12 +149,12 @@ def test_layer_that_always_breaks_off_at_the_same_byte_fails(pull: Pull, registr
         return True
 
     registry.fault = fault
-    with pytest.raises(ImageError, match="breaks off"):
-        pull()
+    with pytest.raises(ImageError, match=r"breaks off.* gave up"):
+        pull(stall_timeout_s=0.05)
 
 
 def test_busy_registry_is_asked_again(pull: Pull, registry: Registry) -> None:
-    busy = iter([503, 429])
+    busy = iter([503, 429] * 10)
 
     def fault(handler: Any, path: str) -> bool:
         status = next(busy, None)
@@ -242,9 +169,8 @@ def test_busy_registry_is_asked_again(pull: Pull, registry: Registry) -> None:
 def test_registry_that_stays_busy_fails(pull: Pull, registry: Registry) -> None:
     registry.fault = lambda handler, path: handler.tell(503) or True
 
-    with pytest.raises(ImageError, match="answers 503"):
-        pull()
-    assert len(registry.requests) == 4
+    with pytest.raises(ImageError, match=r"answers 503.* gave up"):
+        pull(stall_timeout_s=0.05)
 
 
 def test_redirected_layer_is_fetched_without_our_token(pull: Pull, registry: Registry) -> None:
@@ -320,7 +246,7 @@ def test_contents_that_are_not_as_promised(pull: Pull, registry: Registry) -> No
         pull(f"@{sha(manifest)}")
 
 
-def test_a_pull_has_a_deadline(pull: Pull, registry: Registry) -> None:
+def test_requests_can_have_a_deadline(pull: Pull, registry: Registry) -> None:
     with pytest.raises(ImageError, match="takes more than 0 s for it"):
         pull(timeout_s=0.0)
     assert registry.requests == []

@@ -202,7 +202,7 @@ BAD: dict[str, tuple[MemorySource, str]] = {
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_bad_image_leaves_nothing_behind(tmp_path: Path, name: str) -> None:
+def test_bad_layer_leaves_nothing_behind(tmp_path: Path, name: str) -> None:
     source, text = BAD[name]
     store = ImageStore(tmp_path / "store", UnpackLimits(ratio_floor_bytes=1 << 16))
     store.open()
@@ -211,7 +211,8 @@ def test_bad_image_leaves_nothing_behind(tmp_path: Path, name: str) -> None:
         store.add(source, "bad")
 
     assert source.closed
-    assert names(tmp_path / "store") == EMPTY
+    kept = {"layers": 1, "s": 1, "images": 1} if name == "second layer" else {}  # the sound first layer
+    assert names(tmp_path / "store") == EMPTY | kept
     assert store.find("bad") is None
 
 
@@ -442,3 +443,44 @@ def test_unused_images_of_every_team_give_way(tmp_path: Path, monkeypatch: pytes
         caches.collect(caches.of(""), 1 << 40)
 
     assert all(store.find("used") and not store.find("unused") for store in caches.all())
+
+
+def test_complete_layers_outlast_a_failed_pull_until_room_is_needed(store: ImageStore, tmp_path: Path) -> None:
+    for max_bytes, is_kept in ((1 << 30, True), (0, False)):
+        with pytest.raises(ImageError):
+            store.add(MemorySource(BASE, UPPER, blobs={UPPER: b"damaged"}), "app")
+        assert store.find("app") is None
+        store.collect(max_bytes)
+
+        store.add(again := MemorySource(BASE, UPPER), "app")
+        assert (sha(BASE) not in again.read) == is_kept
+        store.collect(0)
+        assert names(tmp_path / "store") == EMPTY
+
+
+def test_layers_are_read_several_at_a_time(store: ImageStore) -> None:
+    together = threading.Barrier(3, timeout=PATIENCE_S)
+
+    class Meeting(MemorySource):
+        def open(self, layer: LayerBlob) -> Any:
+            together.wait()
+            return super().open(layer)
+
+    assert len(store.add(Meeting(BASE, UPPER, OTHER), "app", at_a_time=3).layers) == 3
+
+
+@pytest.mark.parametrize(("pack", "reads"), [(bytes, 0), (zstandard.compress, 1)])
+@pytest.mark.parametrize("size_bytes", [99_999, 200_000])
+def test_an_image_that_cannot_fit_is_refused_early_and_once(
+    tmp_path: Path, pack: Any, reads: int, size_bytes: int
+) -> None:
+    store = ImageStore(tmp_path / "store", max_image_bytes=100_000)
+    store.open()
+    large = archive(member("large", b"x" * size_bytes))
+    source = MemorySource(large, blobs={large: pack(large)})
+
+    for _ in range(3):
+        with pytest.raises(ImageError, match="more than 100000 bytes"):
+            store.add(source, "app")
+    assert len(source.read) == reads
+    assert names(tmp_path / "store") == EMPTY

@@ -116,9 +116,16 @@ def elsewhere() -> Iterator[Elsewhere]:
     ],
 )
 def test_downloads_and_pulls_connect_from_the_outlet(elsewhere: Elsewhere, tmp_path: Path, command: Command) -> None:
-    isolation = Isolation([elsewhere, RootIsolator(tmp_path, outlet=elsewhere.outlet)])
+    root = RootIsolator(tmp_path, outlet=elsewhere.outlet)
+    isolation = Isolation([elsewhere, root])
     isolation.start(Log())
     preparation = Preparation(tmp_path, isolation, None, DEFAULT_SOURCES, Homes(tmp_path, ContainerSettings(), tuple))
     launch = replace(of_team(A, "ads"), command=command)
+    sandbox = preparation.make_sandbox(launch, HomeState.PRESENT)
+
+    def prepare() -> None:
+        if preparation.fetch_and_prepare(launch, sandbox, preparation.new_fetch_context()) is None:
+            root.pull_image(launch)
+
     with pytest.raises(IsolatorError, match="418"):
-        preparation.fetch_and_prepare(launch, preparation.make_sandbox(launch, HomeState.PRESENT), threading.Event())
+        prepare()

@@ -179,3 +179,11 @@ def test_a_zip_is_known_by_its_content_and_keeps_times(sandbox: Path, tmp_path: 
     get(sandbox, tmp_path / "download")
 
     assert (sandbox / "f").stat().st_mtime == pytest.approx(10**9, abs=2 * 86_400)
+
+
+def test_damaged_gzip_data_is_explained(sandbox: Path, tmp_path: Path) -> None:
+    path = tmp_path / "a.tar.gz"
+    path.write_bytes(gzip.compress(b"")[:10] + b"\xff" * 100)
+
+    with pytest.raises(FetchError):
+        get(sandbox, path)

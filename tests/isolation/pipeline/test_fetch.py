@@ -30,10 +30,10 @@ from mesos_actor.features.mesos_api.conversion.translation import uri_of
 from mesos_actor.isolation.host_paths.rights import Reader, ReadRules
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.source import open_regular
-from mesos_actor.isolation.pipeline import download_process, fetch_target
+from mesos_actor.isolation.pipeline import download_process, fetch_context, fetch_target
 from mesos_actor.isolation.pipeline import helper_process as apart
 from mesos_actor.isolation.pipeline.fetch import Downloads, Sources, fetch
-from mesos_actor.isolation.pipeline.helper_process import FetchError
+from mesos_actor.isolation.pipeline.helper_process import FetchError, SourceAway
 from mesos_actor.isolation.portable_calls import memfd_create
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.errors import InvalidInput
@@ -69,7 +69,7 @@ class Handler(StreamRequestHandler):
 @pytest.fixture
 def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     monkeypatch.setenv("no_proxy", "*")
-    monkeypatch.setattr(download_process, "RETRY_PAUSES_S", (0, 0))
+    monkeypatch.setattr(fetch_context, "FIRST_PAUSE_S", 0)
     with Server() as running:
         threading.Thread(target=running.serve_forever, args=(0.01,)).start()
         yield running
@@ -80,7 +80,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
 def on_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
     """Download in this process, for tests that are about the cache and not about the helper."""
 
-    def run(program: str, order: dict[str, Any], file: Any, *_: object, is_file: bool) -> None:
+    def run(program: str, order: dict[str, Any], file: Any, *_: object, **_named: object) -> None:
         download_process.download(order["url"], file, order["max_bytes"], order["stall_s"], NO_TLS)
         file.flush()
 
@@ -154,26 +154,37 @@ def test_mesos_uris_keep_an_archive_and_accept_other_files(server: Server, tmp_p
 
 
 @pytest.mark.parametrize(
-    ("response", "text", "requests"),
+    ("response", "text", "is_temporary"),
     [
-        (b"404 X\r\n\r\n", "404 Not Found", 1),
-        (b"503 X\r\n\r\n", "503 Service", 3),
-        (b"200 OK\r\nContent-Length: 9\r\n\r\n123", "6 bytes before the end", 3),
-        (OK + b"x" * 11, "more than the 10 bytes", 1),
-        (b"302 X\r\nLocation: ftp://127.0.0.1/a\r\n\r\n", "less secure protocol", 1),
+        (b"404 X\r\n\r\n", "404 Not Found", False),
+        (b"503 X\r\n\r\n", "503 Service", True),
+        (b"200 OK\r\nContent-Length: 9\r\n\r\n123", "6 bytes before the end", True),
+        (OK + b"x" * 11, "more than the 10 bytes", False),
+        (b"302 X\r\nLocation: ftp://127.0.0.1/a\r\n\r\n", "less secure protocol", False),
     ],
 )
-def test_failures(server: Server, response: bytes, text: str, requests: int) -> None:
+def test_failures(server: Server, response: bytes, text: str, is_temporary: bool) -> None:
     server.responses = [response]
-    with pytest.raises(FetchError, match=text):
+    with pytest.raises(FetchError, match=text) as raised:
         download_process.download(server.url, io.BytesIO(), 10, 120)
-    assert len(server.paths) == requests
+    assert isinstance(raised.value, SourceAway) == is_temporary
 
 
-def test_a_repeat_starts_from_an_empty_file_and_follows_redirects(server: Server) -> None:
+def test_a_repeat_starts_from_an_empty_file_and_follows_redirects(server: Server, tmp_path: Path) -> None:
     server.responses[:0] = [b"200 OK\r\nContent-Length: 9\r\n\r\nabcdefg", b"302 X\r\nLocation: /b\r\n\r\n"]
-    download_process.download(server.url, file := io.BytesIO(), 10, 120)
-    assert (file.getvalue(), server.paths) == (b"12345", ["/", "/", "/b"])
+    fetch([parse_uri(f"{server.url}/a")], str(tmp_path), NEVER)
+    assert ((tmp_path / "a").read_bytes(), server.paths) == (b"12345", ["/a", "/a", "/b"])
+
+
+@pytest.mark.usefixtures("on_a_thread")
+def test_a_server_that_is_away_is_asked_until_the_stall_timeout(server: Server, tmp_path: Path) -> None:
+    server.responses[:0] = [b"503 X\r\n\r\n"] * 20
+    uris = [parse_uri(f"{server.url}/a")]
+    with fetch_context.FetchContext(0).entered(), pytest.raises(FetchError, match=r"503 .* gave up"):
+        fetch(uris, str(tmp_path), NEVER)
+
+    fetch(uris, str(tmp_path), NEVER)
+    assert (tmp_path / "a").read_bytes() == b"12345"
 
 
 def test_the_body_of_a_redirect_is_not_read(server: Server) -> None:

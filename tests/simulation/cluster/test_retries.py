@@ -20,6 +20,7 @@ BOUND_S = 150
 """Virtual time in which the day must be over, whichever one message was lost. Without any loss it takes 18 s."""
 
 NOT_IN_A_CALM_RUN = {
+    "TasksFetching": "repeated with each Pong while the fetch lasts; see tests/simulation/judge/test_pulls.py",
     "SetTimeLimits": "repeated while its tasks run; see tests/features/jobs/batch/test_scheduler.py",
     "StopExecutor": "at most once, like SHUTDOWN in Mesos",
     "ShutdownExecutor": "passes that on",

@@ -22,6 +22,10 @@ class Registry:
     def __init__(self) -> None:
         self.pulls: list[tuple[Any, FindDigest]] = []
 
+    def receive(self, port: Any, order: FindDigest) -> None:
+        if not order.is_repeat:
+            self.pulls.append((port, order))
+
     def answer(self, scene: Scene, error: str = "") -> None:
         while self.pulls:
             port, pull = self.pulls.pop()
@@ -33,7 +37,7 @@ class Registry:
 def registry(monkeypatch: pytest.MonkeyPatch) -> Registry:
     registry = Registry()
     handlers: dict[Any, Any] = FakeContainerizer._HANDLERS
-    monkeypatch.setitem(handlers, FindDigest, lambda *pull: registry.pulls.append(pull))
+    monkeypatch.setitem(handlers, FindDigest, lambda *pull: registry.receive(*pull))
     return registry
 
 

@@ -1,0 +1,45 @@
+"""Passes an agent's report of slow starts on: to the tasks' rows, and to the schedulers, whose deadlines must wait."""
+
+from __future__ import annotations
+
+from ....protocol.messages.agents import MAX_SLOW_STARTS, SlowStart
+from ....protocol.messages.containers import FetchState
+from ....protocol.messages.scheduler import TasksFetching
+from ....protocol.task_state import TaskState
+from ...actor import Context
+from ...leader_state.cluster_state import ClusterState
+from ...leader_state.entries import AgentEntry, TaskEntry
+
+
+def apply_slow_starts(ctx: Context, cluster: ClusterState, agent: AgentEntry, starts: tuple[SlowStart, ...]) -> None:
+    """Replace the agent's earlier report with `starts`."""
+    for start in agent.slow_starts:
+        for task in _fetching_tasks(cluster, agent, start):
+            _set_staging_message(cluster, task, "")
+
+    agent.slow_starts = starts[:MAX_SLOW_STARTS]
+    for start in agent.slow_starts:
+        tasks = [task for task in _fetching_tasks(cluster, agent, start) if task.state is TaskState.STAGING]
+        for task in tasks:
+            _set_staging_message(cluster, task, start.text)
+
+        if tasks and (framework := cluster.frameworks[start.framework_id]).connected:
+            task_ids = tuple(task.task_id for task in tasks)
+            ctx.send(framework.address, TasksFetching(task_ids, start.text, start.fetch is FetchState.ADVANCING))
+
+
+def _fetching_tasks(cluster: ClusterState, agent: AgentEntry, start: SlowStart) -> list[TaskEntry]:
+    """An agent is believed only about its own tasks."""
+    framework = cluster.frameworks.get(start.framework_id)
+    if framework is None or start.fetch is FetchState.NONE:
+        return []
+    tasks = map(framework.tasks.get, start.task_ids)
+    return [task for task in tasks if task is not None and task.agent_id == agent.agent_id]
+
+
+def _set_staging_message(cluster: ClusterState, task: TaskEntry, message: str) -> None:
+    """Progress is no change of state, so the history gets no new step."""
+    time_us, state, reason, _ = task.history[0]
+    if state == TaskState.STAGING:
+        task.history[0] = (time_us, state, reason, message)
+        cluster.changes.note(task)

@@ -1,0 +1,106 @@
+"""Connects a thread that fetches with the loop, which shows the progress and may cancel the fetch.
+
+The context travels in a context variable, so the isolators and sources on the way need not know of it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Callable, Generator
+from contextvars import ContextVar
+from typing import TypeVar
+
+from ...protocol.backoff import Backoff
+from ...protocol.container_settings import ContainerSettings
+from ...protocol.fetching import Progress
+from .helper_process import FetchError, SourceAway
+
+FIRST_PAUSE_S = 0.5
+MAX_PAUSE_S = 10.0
+MAX_RETRY_AFTER_S = 60.0
+"""The longest pause that a server can ask for."""
+STALL_TIMEOUT_S = ContainerSettings().fetcher_stall_timeout_ms / 1_000
+
+T = TypeVar("T")
+
+
+class FetchContext:
+    """The fetches of one launch, one after the other, or one pull."""
+
+    def __init__(self, stall_timeout_s: float) -> None:
+        self.stall_timeout_s = stall_timeout_s
+        self.cancelled = threading.Event()
+        self.progress: Progress | None = None
+        """That of the fetch that runs."""
+        self._turns: threading.Semaphore | None = None
+
+    @contextlib.contextmanager
+    def taking_turn(self, turns: threading.Semaphore) -> Generator[None]:
+        """Hold one of `turns` within the block, except while `standing_aside`."""
+        with turns:
+            self._turns = turns
+            try:
+                yield
+            finally:
+                self._turns = None
+
+    @contextlib.contextmanager
+    def standing_aside(self) -> Generator[None]:
+        """Let another launch have the turn while the block only waits."""
+        if self._turns is not None:
+            self._turns.release()
+        try:
+            yield
+        finally:
+            if self._turns is not None:
+                self._turns.acquire()
+
+    @contextlib.contextmanager
+    def entered(self) -> Generator[None]:
+        """Within the block, this is the thread's `current_context`."""
+        token = _CURRENT.set(self)
+        try:
+            yield
+        finally:
+            _CURRENT.reset(token)
+
+    @contextlib.contextmanager
+    def fetching(self, activity: str) -> Generator[Progress]:
+        """Enter the context for one fetch, and yield its progress."""
+        self.progress = Progress(activity, self.stall_timeout_s, time.monotonic)
+        try:
+            with self.entered():
+                yield self.progress
+        finally:
+            self.progress = None
+
+    def check(self) -> None:
+        """Raise FetchError if nobody waits for the fetch any longer."""
+        if self.cancelled.is_set():
+            raise FetchError("cancelled")
+
+    def retry(self, attempt: Callable[[], T]) -> T:
+        """Within `fetching`, call `attempt` until it no longer raises SourceAway, and return its result. Raises
+        FetchError when the fetch is cancelled or given up."""
+        assert self.progress is not None
+        pauses_s = Backoff(FIRST_PAUSE_S, MAX_PAUSE_S)
+        while True:
+            self.check()
+            try:
+                return attempt()
+            except SourceAway as error:
+                if failure := self.progress.record_error(str(error)):
+                    raise FetchError(failure) from None
+                asked_s = min(error.retry_after_s, MAX_RETRY_AFTER_S)
+            with self.standing_aside():
+                self.cancelled.wait(max(pauses_s.next(), asked_s))
+
+
+_CURRENT: ContextVar[FetchContext | None] = ContextVar("fetch", default=None)
+
+
+def current_context() -> FetchContext:
+    """Return the context that this thread has entered, or else a new one that nobody watches."""
+    return _CURRENT.get() or FetchContext(STALL_TIMEOUT_S)

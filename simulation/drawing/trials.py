@@ -10,6 +10,7 @@ from ..runs.trial import Trial
 from ..world.plan import Plan
 from .days import draw_day
 from .drills import draw_drill
+from .pulls import with_drawn_pulls
 from .restores import draw_restore
 from .storms import draw_storm
 
@@ -35,7 +36,7 @@ def draw_trial(seed: int) -> tuple[Trial, Plan]:
     if random.Random(f"is restore {seed}").random() < RESTORE_SHARE and seed % SEEDS_PER_DRILL:
         trial = draw_restore(seed)
     elif seed % SEEDS_PER_DRILL == 0:
-        trial = draw_drill(seed, turn=seed // SEEDS_PER_DRILL)
+        trial = with_drawn_pulls(draw_drill(seed, turn=seed // SEEDS_PER_DRILL))
     elif random.Random(f"kind {seed}").random() < STORM_SHARE:
         trial, plan = draw_storm(seed)
         return _with_drawn_rate(trial), plan

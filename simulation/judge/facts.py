@@ -38,7 +38,7 @@ REQUEUE_STATUS = 75
 FRESH_S = 30
 NOTICE_S = 60
 """The beginning and the end of a rented host's life, by docs/operate/pools.md. Each is at most a fifth of that life."""
-OF_HOST = (TroubleKind.AWAY, TroubleKind.LOSS, TroubleKind.MESSAGE, TroubleKind.LAUNCH)
+OF_HOST = (TroubleKind.AWAY, TroubleKind.LOSS, TroubleKind.MESSAGE, TroubleKind.LAUNCH, TroubleKind.PULL)
 
 
 class Instance(NamedTuple):

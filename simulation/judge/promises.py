@@ -14,6 +14,7 @@ class Promise(enum.StrEnum):
     TURNS_ARE_KEPT = "turns-are-kept"
     SUCCESS_COUNTS_ONCE = "success-counts-once"
     OUTCOMES_ARE_TRUE = "outcomes-are-true"
+    PULLS_ARE_AWAITED = "pulls-are-awaited"
     SWEEPS_GO_ON = "sweeps-go-on"
     RESULTS_ARE_KEPT = "results-are-kept"
     KILLS_HAVE_CAUSES = "kills-have-causes"

@@ -106,6 +106,20 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
         return self.start_s <= to_s and self.end_s > from_s
 
 
+class ImageWait(msgspec.Struct, frozen=True, kw_only=True):
+    """A task's wait for the pull of its image."""
+
+    job_id: str
+    task_id: str
+    start_s: float
+    advanced_s: float
+    """When the pull has begun, or last got a byte."""
+    end_s: float
+    killed_by: EndedBy = EndedBy.NOBODY
+    is_given_up: bool = False
+    """Whether the pull has failed because the registry was away."""
+
+
 class Stop(msgspec.Struct, frozen=True):
     """An orderly stop of a host, as for a reboot."""
 
@@ -148,6 +162,8 @@ class TroubleKind(enum.StrEnum):
     """A message from or to the host is lost, late or repeated."""
     LAUNCH = "launch"
     """The host spoils a launch, or fails its tasks' checks."""
+    PULL = "pull"
+    """The host waits for a slow registry."""
     LEADER = "leader"
     """No master leads, or the leader or a user's own scheduler does not work."""
     CLOCK = "clock"
@@ -331,6 +347,7 @@ class Record(msgspec.Struct, kw_only=True):
     """The Unix time at which the run began."""
     processes: list[Process] = []
     """The ledger, in the order of the starts."""
+    image_waits: list[ImageWait] = []
     hosts: list[Host] = []
     jobs: list[Job] = []
     troubles: list[Trouble] = []

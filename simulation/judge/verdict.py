@@ -9,6 +9,7 @@ from .kills import check_kills
 from .moves import check_moves
 from .pools import check_pools
 from .promises import Breach
+from .pulls import check_pulls
 from .record import Record
 from .restores import check_restores
 from .results import check_results
@@ -22,6 +23,7 @@ from .waiting import check_status, check_waiting
 CHECKS = (
     check_batches,
     check_sweeps,
+    check_pulls,
     check_results,
     check_services,
     check_kills,

@@ -17,8 +17,9 @@ from ...protocol.task_state import TaskState
 from ...runtime.removal_text import removal_error
 from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
-from ..judge.record import NEVER, EndedBy, FileLoss, Process
+from ..judge.record import NEVER, EndedBy, FileLoss, ImageWait, Process
 from ..world.containers import FakeContainer
+from ..world.pulls import FakeWait
 from ..world.schedule import START_US
 
 _KILLERS = {"": EndedBy.SCHEDULER, DRAIN: EndedBy.DRAIN, PREEMPTION: EndedBy.PREEMPTION, VOLUME_MOVE: EndedBy.MOVE}
@@ -87,6 +88,27 @@ class Ledger:
             if not container.launch.executor
         ]
         return sorted(processes, key=lambda process: process.start_s)
+
+    def read_image_waits(self) -> list[ImageWait]:
+        """Return the waits for pulls up to now."""
+        return [self._image_wait_of(wait) for agent in self._sim.agents for wait in agent.survivors.images.waits]
+
+    def _image_wait_of(self, wait: FakeWait) -> ImageWait:
+        task_id = wait.launch.env.get(environment.TASK_ID, wait.launch.container_id)
+        killed_by = EndedBy.NOBODY
+        if wait.is_killed:
+            kill = self._kills.get((wait.launch.framework_id, task_id))
+            killed_by = EndedBy.AGENT if kill is None else kill.by
+
+        return ImageWait(
+            job_id=wait.launch.framework_id,
+            task_id=task_id,
+            start_s=seconds_of(wait.start_us),
+            advanced_s=seconds_of(wait.advanced_us),
+            end_s=seconds_of(wait.seen_us),
+            killed_by=killed_by,
+            is_given_up=wait.is_given_up,
+        )
 
     def _process_of(self, agent: SimAgent, container: FakeContainer) -> Process:
         launch = container.launch

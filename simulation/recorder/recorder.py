@@ -60,6 +60,7 @@ class Recorder:
             self.orders.read(),
             end_s=sim.now_s,
             processes=self.ledger.read(),
+            image_waits=self.ledger.read_image_waits(),
             hosts=[self._host_of(agent) for agent in sim.agents],
             troubles=troubles,
             volume_copies=[VolumeCopy(made.original, made.copy, seconds_of(made.began_us)) for made in arrivals],

@@ -124,6 +124,10 @@ class Troubles:
         for agent in self._sim.agents:
             times_s = map(seconds_of, agent.survivors.spoilt_us)
             troubles += (Trouble(TroubleKind.LAUNCH, agent.name, time_s, time_s) for time_s in times_s)
+            for wait in agent.survivors.images.waits:
+                troubles.append(
+                    Trouble(TroubleKind.PULL, agent.name, seconds_of(wait.start_us), seconds_of(wait.seen_us))
+                )
         if any(host.clock_was_set for host in self._sim.world.hosts.values()):
             troubles.append(Trouble(TroubleKind.CLOCK, "", 0, NEVER))
         return sorted(troubles, key=lambda trouble: trouble.start_s)

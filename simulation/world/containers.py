@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
+from functools import partial
 from typing import Any, Protocol
 
 import msgspec
@@ -56,6 +57,7 @@ from ...protocol.ports import Outlet
 from ...protocol.retention import Action, decide_what_goes, wanted_room
 from ...protocol.validation.network import published_error
 from ...runtime.removal_text import removal_error
+from .pulls import FakePulls, HostImages
 
 SPAWN_US = 1_000
 """From a launch to ContainerStarted, and from a signal to the end."""
@@ -216,6 +218,7 @@ class Survivors:
         self.true_us = true_us
         self.containers: dict[ContainerId, FakeContainer] = {}
         self.launches = 0
+        self.images = HostImages()
         self.history: list[FakeContainer] | None = None
         """If not None, every container that has started here is added, for the ledger."""
         self.spoilt_us: list[int] = []
@@ -304,6 +307,9 @@ class FakeContainerizer:
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
         self._ends = ExitReporter(outlet, self._exits)
+        self._pulls = FakePulls(
+            self._survivors.images, self._true_us, self._later, partial(outlet.send, local("agent"))
+        )
         self._closed = False
         for container_id in list(self._survivors.containers):
             self._watch(container_id)
@@ -361,6 +367,15 @@ class FakeContainerizer:
             self._ends.send(ContainerStarted(container_id, known.pid, known.run.image))
             if known.ended:
                 self._ends.send(known.exited)
+        elif self._pulls.lacks(message.command.image):
+            self._pulls.wait(message, self._outlet.now_us(), partial(self._on_pulled, message))
+        else:
+            self._launch(message)
+
+    def _on_pulled(self, message: LaunchContainer, error: str) -> None:
+        if error:
+            self._survivors.spoilt_us.append(self._true_us())
+            self._ends.report_failure(message.container_id, "fetch", f"image {message.command.image!r}: {error}")
         else:
             self._launch(message)
 
@@ -512,6 +527,7 @@ class FakeContainerizer:
         if failed := self._ends.failed(container_id):
             self._ends.send(failed)
         elif container is None:
+            self._pulls.kill(container_id)
             self._ends.send(ContainerExited(container_id, killed=True, text=NOT_KNOWN))
         elif container.ended:
             self._ends.send(container.exited)
@@ -604,8 +620,18 @@ class FakeContainerizer:
         self._ends.send(FileData(message.operation_id, taken, taken, closed=whole))
 
     def _on_find_digest(self, message: FindDigest) -> None:
-        error = "" if message.pulls else "a simulated host has no registry"
-        self._ends.send(ImageLookedUp(message.launch.container_id, error=error))
+        launch = message.launch
+
+        def answer(error: str) -> None:
+            self._ends.send(ImageLookedUp(launch.container_id, error=error))
+
+        if not message.pulls:
+            answer("a simulated host has no registry")
+        elif self._pulls.lacks(launch.command.image):
+            report = self._pulls.wait(launch, self._outlet.now_us(), answer)
+            self._ends.send(ImageLookedUp(launch.container_id, fetch=report.state, progress=report.text))
+        else:
+            answer("")
 
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,

@@ -105,6 +105,14 @@ def repeated(record: Record, job: str, nth: int, **fields: object) -> Record:
     return edited(record, [], replace(of(record, job)[nth], **fields))
 
 
+def with_ended_pull(**fields: object) -> Record:
+    sim = hosts("cpus:2")
+    sim.play([batch(0, "pulled", 3, container={"image": "sim-pull:20"})])
+    sim.run(40)
+    record = sim.read_record()
+    return replace(record, image_waits=[replace(wait, **fields) for wait in record.image_waits])
+
+
 def unended(record: Record, name: str) -> Record:
     return replace(
         record, jobs=[replace(job, ended_s=NEVER, outcome="") if job.name == name else job for job in record.jobs]
@@ -220,6 +228,8 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.OUTCOMES_ARE_TRUE, lambda: unended(good_day(), "steps")),
     (Promise.KILLS_HAVE_CAUSES, lambda: changed(good_day(), "db", 0, **KILLED)),
     (Promise.KILLS_HAVE_CAUSES, lambda: changed(good_day(), "db", 0, **KILLED | {"ended_by": EndedBy.PREEMPTION})),
+    (Promise.PULLS_ARE_AWAITED, lambda: with_ended_pull(is_given_up=True)),
+    (Promise.PULLS_ARE_AWAITED, lambda: with_ended_pull(killed_by=EndedBy.SCHEDULER)),
     (Promise.SWEEPS_GO_ON, lambda: edited(sweep_day(), of(sweep_day(), "sweep")[-1:])),
     (Promise.KILLS_HAVE_CAUSES, lambda: changed(sweep_day(), "sweep", -1, signalled_s=17, ended_by=EndedBy.SCHEDULER)),
     (Promise.STOPS_ARE_ORDERLY, cut_off_in_an_orderly_stop),

@@ -530,4 +530,24 @@ OF_SWEEPS = (
 )
 """The same for `sweeps-go-on`."""
 
-PLANTABLE = BUGS | {bug.name: bug for bug in (*OF_RESULTS, *OF_SWEEPS)}
+OF_PULLS = (
+    Bug(
+        "gang-times-out-in-a-pull",
+        "jobs",
+        "A gang whose image takes longer than its start_timeout is killed again and again.",
+        "actors.framework_parts.tracked_tasks",
+        old="        self.gangs.await_fetch(ctx, message.task_ids)\n",
+        new="",
+    ),
+    Bug(
+        "pull-gives-up-in-seconds",
+        "jobs",
+        "A registry's restart fails the tasks that wait for their image.",
+        "protocol.fetching",
+        old="self._advanced_s < self._stall_timeout_s:",
+        new="self._advanced_s < self._stall_timeout_s / 60:",
+    ),
+)
+"""The same for `pulls-are-awaited`."""
+
+PLANTABLE = BUGS | {bug.name: bug for bug in (*OF_RESULTS, *OF_SWEEPS, *OF_PULLS)}

@@ -1,0 +1,56 @@
+"""Draws slow and failing pulls, as a sequel to a drill. All that comes before the sequel stays as it was drawn."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from ...actors.actor import SECOND_US
+from ..cluster import workload
+from ..cluster.workload import AnyStep
+from ..runs.trial import Trial
+from ..world.faults import Crash
+from .job_files import ENDLESS_S, File, command
+
+PULL_SHARE = 0.35
+"""The share of the drills that get the sequel."""
+LENGTH_S = 200
+LONG_OUTAGE_S = 700
+DEADLINE = "30s"
+"""Of gangs, updates and tasks. Every drawn pull takes longer."""
+
+
+def with_drawn_pulls(trial: Trial) -> Trial:
+    """Return the trial, for some seeds followed by jobs whose images come slowly, late or never."""
+    rng = random.Random(f"pulls {trial.seed}")
+    if rng.random() >= PULL_SHARE or not trial.shape.machines:
+        return trial
+
+    outage_s = rng.choice((20, 20, 60, 60, LONG_OUTAGE_S))
+    work = (*trial.work, *_draw_jobs(rng, trial.bad_us, outage_s))
+    faults = trial.faults
+    if rng.random() < 0.3:
+        faults += (Crash("master0", trial.bad_us + rng.randrange(25, 70) * SECOND_US, 2 * SECOND_US),)
+    return replace(trial, work=work, faults=faults, bad_us=trial.bad_us + (LENGTH_S + outage_s) * SECOND_US)
+
+
+def _draw_jobs(rng: random.Random, from_us: int, outage_s: int) -> Iterator[AnyStep]:
+    def draw_image(*troubles: str) -> File:
+        return File(image=f"sim-pull:{rng.randrange(50, 90)}{rng.choice(troubles)}")
+
+    away = f"-away-{outage_s}"
+    size = File(cpus=0.25, mem=32)
+    service = size | File(name="pulled", role="a", command=command(ENDLESS_S))
+    yield workload.RunJob(from_us, service, "ann")
+
+    task = size | File(name="t", command=command(5), instances=2, time_limit=DEADLINE)
+    sweep = task | File(container=draw_image(away, away, "-damaged"))
+    gang = task | File(container=draw_image("", "", away), gang=True, start_timeout=DEADLINE)
+    yield workload.RunJob(from_us + SECOND_US, File(name="pulled-sweep", role="a", task=[sweep]), "ann")
+    yield workload.RunJob(from_us + 2 * SECOND_US, File(name="pulled-gang", role="a", task=[gang]), "ann")
+
+    update = File(start_within=DEADLINE, order=rng.choice(("start-first", "stop-first")))
+    changes = File(container=draw_image("", "", "-damaged"), update=update)
+    yield workload.OrderJob(from_us + 20 * SECOND_US, "pulled", File(do="apply", spec=service | changes))

@@ -1,0 +1,51 @@
+"""What may end a task's wait for its image: no deadline while the pull advances, and no short outage of a registry."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from .facts import Facts
+from .outages import RECOVERY_S
+from .promises import Breach, Promise
+from .record import EndedBy, ImageWait, Job, TroubleKind
+
+OUTAGE_S = 590
+"""Users are promised ten minutes, by a host's clock, which may run fast."""
+ADVANCING_S = 5
+"""A pull that has got a byte within this time advances."""
+
+
+def check_pulls(facts: Facts) -> Iterator[Breach]:
+    """Yield a breach for each wait that was given up too early, or that its own scheduler has cut short."""
+    jobs = {job_id: job for job in facts.record.jobs for job_id in job.ids}
+    for wait in facts.record.image_waits:
+        stalled_s = wait.end_s - wait.advanced_s
+        if wait.is_given_up and stalled_s < OUTAGE_S:
+            text = f"the pull of {wait.task_id} has failed after an outage of only {stalled_s:.0f} s"
+            yield Breach(Promise.PULLS_ARE_AWAITED, wait.end_s, text)
+
+        job = jobs.get(wait.job_id)
+        is_cut_short = wait.killed_by is EndedBy.SCHEDULER and stalled_s < ADVANCING_S
+        if is_cut_short and job is not None and not _may_have_other_cause(facts, job, wait):
+            text = f"{wait.task_id} of {job.name} was killed while the pull of its image advanced"
+            yield Breach(Promise.PULLS_ARE_AWAITED, wait.end_s, text)
+
+
+def _may_have_other_cause(facts: Facts, job: Job, wait: ImageWait) -> bool:
+    """Whether there was an order, a trouble other than a pull, or a bad end of another of the job's tasks."""
+    record = facts.record
+    if any(order.sent_s <= wait.end_s for order in job.orders):
+        return True
+    if any(wait.start_s <= version.sent_s <= wait.end_s for version in job.versions):
+        return True
+
+    troubles = (trouble for trouble in record.troubles if trouble.kind is not TroubleKind.PULL)
+    if any(trouble.start_s <= wait.end_s and trouble.end_s >= wait.start_s - RECOVERY_S for trouble in troubles):
+        return True
+
+    waits = (other for other in record.image_waits if other.job_id == wait.job_id)
+    if any(other.killed_by not in (EndedBy.NOBODY, EndedBy.SCHEDULER) for other in waits):
+        return True
+
+    processes = (process for process in record.processes if process.job_id == wait.job_id)
+    return any(wait.start_s <= process.end_s < wait.end_s and not process.has_succeeded for process in processes)

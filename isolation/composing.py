@@ -88,7 +88,10 @@ def _docker(config: ContainerizerConfig) -> Containerizer:
         sources=config.sources,
         auth_file=config.registry_auth,
         registries=RegistryOptions(
-            config.insecure_registries, config.registry_ca, closed_subnet=config.container_subnet
+            config.insecure_registries,
+            config.registry_ca,
+            config.registry_mirrors,
+            closed_subnet=config.container_subnet,
         ),
     )
 

@@ -79,6 +79,7 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Docker's `config.json` with the logins for tasks that have no `pull_secret`."""
     registry_ca: Path | None = None
     """Certificates that are trusted for registries, in addition to the host's."""
+    registry_mirrors: dict[str, str] = {}
     insecure_registries: tuple[str, ...] = ()
     """HOST or HOST:PORT of registries that may answer without TLS."""
     allowed_devices: tuple[str, ...] = ()

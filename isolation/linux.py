@@ -116,7 +116,9 @@ def container_isolators(config: ContainerizerConfig, *, has_cgroups: bool) -> li
         confine_all=config.confine_all,
         has_cgroups=has_cgroups,
         images_max_bytes=settings.images_max_bytes,
-        registries=RegistryOptions(insecure=config.insecure_registries, ca_file=config.registry_ca),
+        registries=RegistryOptions(
+            insecure=config.insecure_registries, ca_file=config.registry_ca, mirrors=config.registry_mirrors
+        ),
         auth_file=config.registry_auth,
         joined=network.joined if network else None,
         outlet=(network or BaseIsolator()).outlet,

@@ -38,7 +38,7 @@ class ImageLookups:
             team_name=access.team_in_role(message.principal, message.role),
         )
         launch = with_access(launch, access, message.principal, message.secrets)
-        ctx.send(CONTAINERIZER, FindDigest(launch, message.pulls, is_repeat))
+        ctx.send(CONTAINERIZER, FindDigest(launch, message.pulls, is_repeat, message.known_digest))
 
     @handles(ImageLookedUp, sender=Sender.PORT)
     def on_looked_up(self, ctx: Context, _sender: Address, message: ImageLookedUp) -> None:

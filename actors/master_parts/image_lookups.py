@@ -129,6 +129,7 @@ class ImageLookups(TermPart):
         order = self._make_order(ctx.principal, message.role, message.container)
         if parse_image_reference(message.container.image).is_on_disk:
             raise InvalidInput("image: is in no registry")
+        order = replace(order, known_digest=message.known_digest)
         return _Lookup(order, list(islice(self._suitable_agents(message), MAX_HOSTS)), ctx.now_us)
 
     def _make_order(self, principal: Principal, role: Role, container: ContainerSpec) -> LookUpImage:

@@ -262,6 +262,7 @@ class AgentAssembly:
             container_subnet=self.config.container_subnet,
             registry_auth=self.config.registry_auth,
             registry_ca=self.config.registry_ca,
+            registry_mirrors=dict(entry.split("=") for entry in self.config.registry_mirrors),
             insecure_registries=self.config.insecure_registries,
             settings=settings,
             sources=Sources(

@@ -562,7 +562,7 @@ class DockerContainerizer:
     def _on_find_digest(self, message: FindDigest) -> None:
         answer_lookup(message, self._find_digest, self._pull_image, self._calls.threads, self._reporter.send)
 
-    def _find_digest(self, launch: LaunchContainer) -> ImageSummary:
+    def _find_digest(self, launch: LaunchContainer, known_digest: str) -> ImageSummary:
         """The agent asks the registry itself, so that it works alike with every engine."""
         closed_subnet = self._registries.closed_subnet if launch.team_name else ""
         options = msgspec.structs.replace(
@@ -570,7 +570,7 @@ class DockerContainerizer:
         )
         login = login_of(launch, self._options.auth_file)
         try:
-            return look_up_image(launch.command.image, options, login)
+            return look_up_image(launch.command.image, options, login, known_digest)
         except ImageDenied as error:
             if error.status != 404 and login is None:  # the engine may have a login that the agent does not know
                 raise ImageError(str(error)) from None

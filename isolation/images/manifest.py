@@ -71,6 +71,11 @@ class Descriptor(msgspec.Struct, frozen=True, rename="camel"):
     annotations: dict[str, str] = {}
     urls: list[str] = []
 
+    @property
+    def is_attestation(self) -> bool:
+        """Whether this entry of an index only describes a build. Source: BuildKit's "Image attestation storage"."""
+        return self.annotations.get("vnd.docker.reference.type") == "attestation-manifest"
+
 
 class _Document(msgspec.Struct, frozen=True, rename="camel"):
     """An index or a manifest, depending on which fields are present."""

@@ -5,31 +5,26 @@ every port of every container. A team's own registry could send it there by a re
 answer.
 
 Source: OCI distribution-spec ("Pull"); distribution's docs/spec/auth/token.md for bearer tokens; RFC 7235 for
-challenges. urllib3 does the HTTP.
+challenges.
 """
 
 from __future__ import annotations
 
 import base64
 import contextlib
-import http.client
-import io
 import ipaddress
 import math
 import re
-import socket
-import ssl
 import time
-import urllib.request
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
-from typing import cast
-from urllib.parse import urlencode, urljoin, urlsplit
+from typing import TypeVar
+from urllib.parse import urlencode, urlsplit
 
 import msgspec
 import urllib3
-from urllib3.connection import HTTPConnection, HTTPSConnection
-from urllib3.exceptions import NewConnectionError
+from msgspec.structs import replace
 
 from ...protocol.fetching import READ_TIMEOUT_S
 from ...protocol.validation.image_reference import (
@@ -42,6 +37,16 @@ from ...protocol.validation.image_reference import (
 from ..outlet import Connect
 from ..pipeline.fetch_context import current_context
 from ..pipeline.helper_process import TEMPORARY_STATUSES, SourceAway
+from ..urls import (
+    CheckPeer,
+    IpAddress,
+    ProxyRefusal,
+    UntrustedCertificate,
+    UrlError,
+    UrlOpener,
+    make_tls_context,
+    origin_of,
+)
 from .blob import digest_of, verified
 from .errors import ImageDenied, ImageError, from_os_error
 from .logins import Login, login_advice
@@ -52,6 +57,7 @@ from .manifest import (
     MAX_JSON_BYTES,
     Descriptor,
     Manifest,
+    Platform,
     choose,
     decoded,
     own_platform,
@@ -60,98 +66,21 @@ from .manifest import (
 from .source import LayerBlob, Resolved, resolved
 from .tar import ByteSource
 
-MAX_HEAD_BYTES = 32 << 10
-"""Limit on a response's status lines and headers. http.client allows 6 MiB, which take it minutes to parse."""
-
-
-class _Head:
-    """A response's file while its head is read."""
-
-    def __init__(self, file: io.BufferedReader) -> None:
-        self._file = file
-        self._left_bytes = MAX_HEAD_BYTES
-
-    def readline(self, size: int) -> bytes:
-        line = self._file.readline(min(size, self._left_bytes + 1))
-        self._left_bytes -= len(line)
-        if self._left_bytes < 0:
-            raise ImageError(f"the registry's answer has more than {MAX_HEAD_BYTES} bytes of headers")
-        return line
-
-    def close(self) -> None:
-        self._file.close()
-
-
-class _Response(http.client.HTTPResponse):
-    def begin(self) -> None:
-        file = self.fp
-        self.fp = head = cast(io.BufferedReader, _Head(file))
-        try:
-            super().begin()
-        finally:
-            if self.fp is head:  # otherwise it has been closed
-                self.fp = file
-
-
-def restrict(pool: urllib3.PoolManager, closed_subnet: str, loopback_port: int | None) -> None:
-    """Make the pool's requests raise ImageError before they send anything to `closed_subnet` or, unless `loopback_port`
-    is None, to another port of the loopback. It checks the connected address, so names and redirects are covered."""
-    closed = ipaddress.ip_network(closed_subnet)
-
-    class Checked(HTTPConnection):
-        def _new_conn(self) -> socket.socket:
-            connected = super()._new_conn()
-            try:
-                host, port, *_ = connected.getpeername()
-                address = ipaddress.ip_address(host)
-                address = getattr(address, "ipv4_mapped", None) or address
-                if address in closed or (address.is_loopback and loopback_port not in (None, port)):
-                    raise ImageError(f"a team's pull may not connect to {host}, port {port}; use a published port")
-            except (ImageError, OSError):
-                connected.close()
-                raise
-            return connected
-
-    _use(pool, Checked)
-
-
-def divert(pool: urllib3.PoolManager, connect: Connect) -> None:
-    """Make the pool open all its connections with `connect`, also those to a proxy."""
-
-    class Diverted(HTTPConnection):
-        def _new_conn(self) -> socket.socket:
-            try:
-                return connect((self.host, self.port), urllib3.Timeout.resolve_default_timeout(self.timeout))
-            except OSError as error:
-                raise NewConnectionError(self, f"no connection from the team's network: {error}") from None
-
-    _use(pool, Diverted)
-
-
-def _use(pool: urllib3.PoolManager, plain: type[HTTPConnection]) -> None:
-    plain.response_class = _Response
-    tls = type("Tls", cast("tuple[type, ...]", (plain, HTTPSConnection)), {})
-    pool.pool_classes_by_scheme = {
-        "http": type("Pool", (urllib3.HTTPConnectionPool,), {"ConnectionCls": plain}),
-        "https": type("TlsPool", (urllib3.HTTPSConnectionPool,), {"ConnectionCls": tls}),
-    }
-
-
 DOCKER_HUB = "registry-1.docker.io"
 CONNECT_TIMEOUT_S = 10.0
 LOOKUP_TIMEOUT_S = 10.0
 LOOKUP_CONNECT_TIMEOUT_S = 3.0
 """Somebody waits for a lookup, and can do without it."""
-MAX_REDIRECTS = 5
 MAX_TOKEN_BYTES = 1 << 20
 LOOPBACK = ("localhost", "127.0.0.1", "[::1]")
 """Hosts that need no TLS, as in Docker."""
 
-_REDIRECTS = (301, 302, 303, 307, 308)
 _PARAMETER = re.compile(r'\b(\w+)=(?:"([^"]*)"|([^\s,"]+))').finditer
 _NO_TLS = re.compile("WRONG_VERSION_NUMBER|record layer failure").search
 """What OpenSSL says to an answer in plain HTTP."""
 _ACCEPT = ", ".join((*MANIFESTS, *INDEXES))
+
+T = TypeVar("T")
 
 
 class RegistryOptions(msgspec.Struct, frozen=True):
@@ -161,6 +90,8 @@ class RegistryOptions(msgspec.Struct, frozen=True):
     """HOST or HOST:PORT of registries that may answer without TLS."""
     ca_file: Path | None = None
     """Certificates that are trusted in addition to the host's."""
+    mirrors: Mapping[str, str] = {}
+    """For a registry, the HOST[:PORT][/PATH] that is asked first."""
     timeout_s: float = math.inf
     """For all requests together. Only a lookup has such a limit."""
     closed_subnet: str = ""
@@ -204,10 +135,14 @@ class RegistrySource:
         self._base = f"https://{self._host}/v2/{reference.repository}"
         self._authorization = ""
         self._deadline_s = time.monotonic() + self._options.timeout_s
-        self._pool = _pool(self._base, self._options)
+        self._opener = _make_opener(self._options, self._check_peer)
+        self._mirror = _find_mirror(reference, self._options)
+        self._uses_mirror = False
 
     def close(self) -> None:
-        self._pool.clear()
+        self._opener.close()
+        if self._mirror is not None:
+            self._mirror.close()
 
     # -- the image --------------------------------------------------------------------------------------------------
 
@@ -218,19 +153,37 @@ class RegistrySource:
         self.check()
         self._use_scheme("https")  # an earlier attempt may have taken an outage for a lack of TLS
         try:
-            self._request(f"https://{self._host}/v2/", {}).close()
+            self._opener.open(f"https://{self._host}/v2/", {}, follows_redirects=False).close()
             self._plain = False
-        except urllib3.exceptions.HTTPError:
+        except (urllib3.exceptions.HTTPError, ProxyRefusal):  # many proxies tunnel only to port 443
             self._use_scheme("http")
+        except UrlError as error:
+            raise self.broken(error) from None
 
     def _use_scheme(self, scheme: str) -> None:
-        base = urlsplit(self._base)._replace(scheme=scheme).geturl()
-        if base != self._base:
-            self._pool.clear()
-            self._base = base
-            self._pool = _pool(base, self._options)
+        self._base = urlsplit(self._base)._replace(scheme=scheme).geturl()
+
+    def _ask(self, question: Callable[[RegistrySource], T]) -> T:
+        """Return the mirror's answer or, without one, the registry's. Whoever answers also gives the layers."""
+        mirror_error = ""
+        if self._mirror is not None:
+            self._uses_mirror = True
+            try:
+                return question(self._mirror)
+            except (ImageError, SourceAway) as error:
+                mirror_error = f"; its mirror: {error}"
+
+        self._uses_mirror = False
+        try:
+            return question(self)
+        except (ImageError, SourceAway) as error:
+            error.args = (f"{error}{mirror_error}",)
+            raise
 
     def resolve(self) -> Resolved:
+        return self._ask(RegistrySource._resolve)
+
+    def _resolve(self) -> Resolved:
         self._choose_scheme()
         name = self._reference.digest or self._reference.tag
         for _ in range(MAX_INDEX_DEPTH):
@@ -240,8 +193,27 @@ class RegistrySource:
             name = choose(document, own_platform(), self._what).digest
         raise ImageError(f"{self._what}: more than {MAX_INDEX_DEPTH} indexes inside each other")
 
-    def digest(self) -> str:
-        """The digest that the tag names: that of the index, if the image has several platforms."""
+    def digest(self, known_digest: str = "") -> str:
+        """The digest that the tag names: that of the index, if the image has one. Returns `known_digest` instead if the
+        registry still has that, with the same images: BuildKit puts a new attestation into every build's index."""
+        return self._ask(partial(RegistrySource._choose_digest, known_digest=known_digest))
+
+    def _choose_digest(self, known_digest: str) -> str:
+        digest = self._tag_digest()
+        if not is_digest(known_digest) or digest == known_digest:
+            return digest
+        try:
+            return known_digest if self._images_of(known_digest) == self._images_of(digest) else digest
+        except (ImageError, SourceAway):  # the tag's own digest is never wrong
+            return digest
+
+    def _images_of(self, digest: str) -> set[tuple[str, Platform | None]]:
+        document = parse_document(self._manifest(digest), self._what)
+        if isinstance(document, Manifest):
+            return {(digest, None)}
+        return {(entry.digest, entry.platform) for entry in document if not entry.is_attestation}
+
+    def _tag_digest(self) -> str:
         self._choose_scheme()
         url = f"{self._base}/manifests/{self._reference.tag}"
         told = ""
@@ -267,6 +239,8 @@ class RegistrySource:
         return verified(data, descriptor.digest, f"{self._what}: configuration")
 
     def open(self, layer: LayerBlob) -> contextlib.AbstractContextManager[ByteSource]:
+        if self._mirror is not None and self._uses_mirror:
+            return self._mirror.open(layer)
         return contextlib.closing(_BlobStream(self, f"{self._base}/blobs/{layer.digest}"))
 
     def _body(self, answer: urllib3.BaseHTTPResponse, max_bytes: int) -> bytes:
@@ -303,6 +277,11 @@ class RegistrySource:
             raise ImageError(f"{self._what}: {self._host} takes more than {self._options.timeout_s:g} s for it")
 
     def broken(self, error: Exception) -> ImageError | SourceAway:
+        if isinstance(error, UntrustedCertificate):
+            return ImageError(f"{self._what}: {error}; an agent takes further CAs with --registry-ca")
+        if isinstance(error, UrlError):
+            return ImageError(f"{self._what}: {error}")
+
         cause = getattr(error.__cause__, "strerror", "") or error
         text = f"{self._host} cannot be reached or breaks off: {cause}"
         if _NO_TLS(str(error)):
@@ -310,47 +289,28 @@ class RegistrySource:
         return SourceAway(text)
 
     def _follow(self, url: str, headers: Mapping[str, str], method: str) -> urllib3.BaseHTTPResponse:
-        """Send a request and follow redirects; only the registry gets the token."""
+        """Send a request with the token, which only the registry gets."""
         sent = dict(headers)
         if self._authorization:
             sent["Authorization"] = self._authorization
-        for _ in range(MAX_REDIRECTS + 1):
-            self.check()
-            try:
-                answer = self._request(url, sent, method)
-            except urllib3.exceptions.HTTPError as error:
-                raise self.broken(error) from None
-            if answer.status == 401 and self._login and urlsplit(url).netloc != self._host:
-                raise self._refusal(answer)  # its challenge could lead the password anywhere
-            location = answer.headers.get("Location", "")
-            if answer.status not in _REDIRECTS or not location:
-                return answer
-            answer.close()
-            url = urljoin(url, location)
-            parts = urlsplit(url)
-            if parts.scheme != "https" and not (self._plain and parts.scheme == "http"):
-                raise ImageError(f"{self._what}: {self._host} redirects to {url[:200]!r}, which is not https")
-            if parts.netloc != urlsplit(self._base).netloc:
-                sent.pop("Authorization", None)
-        raise ImageError(f"{self._what}: {self._host} redirects more than {MAX_REDIRECTS} times")
+
+        answer = self._request(url, sent, method)
+        if answer.status == 401 and self._login and origin_of(answer.url or "") != origin_of(self._base):
+            raise self._refusal(answer)  # its challenge could lead the password anywhere
+        return answer
 
     def _request(self, url: str, headers: Mapping[str, str], method: str = "GET") -> urllib3.BaseHTTPResponse:
+        self.check()
         try:
-            return self._pool.request(
-                method,
-                url,
-                headers=headers,
-                redirect=False,
-                retries=False,
-                preload_content=False,
-                decode_content=False,
-                timeout=urllib3.Timeout(connect=self._options.connect_timeout_s, read=READ_TIMEOUT_S),
-            )
-        except urllib3.exceptions.SSLError as error:
-            if isinstance(cause := error.args[0], ssl.SSLCertVerificationError):
-                text = f"the certificate of {urlsplit(url).netloc[:200]} is not trusted: {cause}"
-                raise ImageError(f"{self._what}: {text}; an agent takes further CAs with --registry-ca") from None
-            raise
+            return self._opener.open(url, headers, method)
+        except (urllib3.exceptions.HTTPError, UrlError) as error:
+            raise self.broken(error) from None
+
+    def _check_peer(self, address: IpAddress, port: int) -> None:
+        """Keep a team's pull from the containers' subnet and, if asked, from the loopback's other ports."""
+        is_closed = address in ipaddress.ip_network(self._options.closed_subnet)
+        if is_closed or (self._options.avoids_loopback and address.is_loopback and port != origin_of(self._base).port):
+            raise UrlError(f"a team's pull may not connect to {address}, port {port}; use a published port")
 
     def _refusal(self, answer: urllib3.BaseHTTPResponse) -> ImageError | SourceAway:
         status = answer.status
@@ -387,10 +347,7 @@ class RegistrySource:
         scope = parameters.get("scope") or f"repository:{self._reference.repository}:pull"
         query = urlencode({"service": parameters.get("service", ""), "scope": scope})
         url = realm._replace(query="&".join(filter(None, (realm.query, query)))).geturl()
-        try:
-            answer = self._request(url, {"Authorization": basic} if basic else {})
-        except urllib3.exceptions.HTTPError as error:
-            raise self.broken(error) from None
+        answer = self._request(url, {"Authorization": basic} if basic else {})
         if answer.status != 200:
             raise self._refusal(answer)
         with contextlib.closing(answer):
@@ -401,16 +358,16 @@ class RegistrySource:
         return f"Bearer {token}"
 
 
-def look_up_image(image: str, options: RegistryOptions, login: Login | None) -> ImageSummary:
+def look_up_image(image: str, options: RegistryOptions, login: Login | None, known_digest: str = "") -> ImageSummary:
     """Ask the registry once for the digest of the image's tag or, if the image names its digest, for its VOLUME paths.
-    Raises ImageError, InvalidInput."""
-    options = msgspec.structs.replace(options, timeout_s=LOOKUP_TIMEOUT_S, connect_timeout_s=LOOKUP_CONNECT_TIMEOUT_S)
+    `known_digest` is as in `RegistrySource.digest`. Raises ImageError, InvalidInput."""
+    options = replace(options, timeout_s=LOOKUP_TIMEOUT_S, connect_timeout_s=LOOKUP_CONNECT_TIMEOUT_S)
     reference = parse_image_reference(image)
     with contextlib.closing(RegistrySource(reference, options, login)) as source:
         try:
             if reference.digest:
                 return ImageSummary(reference.digest, source.resolve().config.data_paths)
-            return ImageSummary(source.digest())
+            return ImageSummary(source.digest(known_digest))
         except SourceAway as error:
             raise ImageError(f"image {str(reference)!r}: {error}") from None
 
@@ -450,23 +407,23 @@ class _BlobStream:
         return answer
 
 
-def _pool(url: str, options: RegistryOptions) -> urllib3.PoolManager:
-    """A connection pool for the registry, using the proxy set in the environment."""
-    parts = urlsplit(url)
-    proxy = urllib.request.getproxies().get(parts.scheme)
-    if proxy and urllib.request.proxy_bypass(parts.netloc):
-        proxy = None
-    context = None
-    if options.ca_file is not None:
-        context = ssl.create_default_context()
-        try:
-            context.load_verify_locations(options.ca_file)
-        except OSError as error:
-            raise from_os_error(f"the agent's --registry-ca {options.ca_file}", error) from None
-    pool = urllib3.ProxyManager(proxy, ssl_context=context) if proxy else urllib3.PoolManager(ssl_context=context)
-    if options.connect is not None:
-        divert(pool, options.connect)
-    elif options.closed_subnet and not proxy:
-        own_port = parts.port or (443 if parts.scheme == "https" else 80)
-        restrict(pool, options.closed_subnet, own_port if options.avoids_loopback else None)
-    return pool
+def _make_opener(options: RegistryOptions, check_peer: CheckPeer) -> UrlOpener:
+    """Raises ImageError."""
+    try:
+        tls = make_tls_context(options.ca_file) if options.ca_file is not None else None
+    except OSError as error:
+        raise from_os_error(f"the agent's --registry-ca {options.ca_file}", error) from None
+
+    timeout = urllib3.Timeout(connect=options.connect_timeout_s, read=READ_TIMEOUT_S)
+    return UrlOpener(timeout, tls, options.connect, check_peer if options.closed_subnet else None)
+
+
+def _find_mirror(reference: ImageReference, options: RegistryOptions) -> RegistrySource | None:
+    """Return the same image at its registry's mirror. The registry's login is not meant for the mirror."""
+    mirror = options.mirrors.get(reference.registry)
+    if mirror is None:
+        return None
+
+    host, _, repository = f"{mirror}/{reference.repository}".partition("/")
+    mirrored = replace(reference, registry=host, repository=repository)
+    return RegistrySource(mirrored, replace(options, mirrors={}))

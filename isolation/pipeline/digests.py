@@ -16,7 +16,7 @@ MAX_ERROR_CHARS = 1_000
 
 def answer_lookup(
     message: FindDigest,
-    find_digest: Callable[[LaunchContainer], ImageSummary],
+    find_digest: Callable[[LaunchContainer, str], ImageSummary],
     pull_image: Callable[[LaunchContainer], None],
     threads: Threads,
     send: Callable[[ImageLookedUp], None],
@@ -32,7 +32,7 @@ def answer_lookup(
             if message.pulls:
                 pull_image(launch)
                 return ImageLookedUp(launch.container_id)
-            found = find_digest(launch)
+            found = find_digest(launch, message.known_digest)
             return ImageLookedUp(launch.container_id, found.digest, data_paths=found.data_paths)
         except (MesosActorError, OSError, ValueError) as error:
             text = str(error)[:MAX_ERROR_CHARS] or type(error).__name__

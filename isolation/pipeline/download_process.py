@@ -9,44 +9,23 @@ import http.client
 import ipaddress
 import os
 import re
-import socket
 import ssl
 import sys
 import threading
-import urllib.error
 import urllib.request
-from contextlib import ExitStack
+from contextlib import closing, nullcontext
 from functools import partial
 from typing import IO, Any
 
-from ..outlet import Outlet, connecting_from
+import urllib3
+from urllib3.exceptions import HTTPError, IncompleteRead, ProxyError, ReadTimeoutError
+
+from ..outlet import Connect, Outlet, connecting_from
+from ..urls import UntrustedCertificate, UrlError, UrlOpener, make_tls_context
 from .helper_process import TEMPORARY_STATUSES, FetchError, SourceAway, answer, order_of
 
 MAX_MEMORY_BYTES = 64 << 20
 _CHUNK_BYTES = _STACK_BYTES = 1 << 20
-
-
-class _SchemeGuard(urllib.request.BaseHandler):
-    """Refuses a redirect to another protocol, and from https to http."""
-
-    def __init__(self) -> None:
-        self._allowed = {"http", "https"}
-
-    def default_open(self, request: urllib.request.Request) -> None:
-        scheme = request.full_url.partition(":")[0].lower()
-        if scheme not in self._allowed:
-            raise FetchError(f"the server redirects to a less secure protocol, {scheme}; name the final URL")
-        self._allowed = {scheme, "https"}
-
-
-class _Redirects(urllib.request.HTTPRedirectHandler):
-    """Follows a redirect without reading its body, which urllib would keep in memory whole."""
-
-    def redirect_request(
-        self, req: urllib.request.Request, fp: IO[bytes], *rest: Any, **named: Any
-    ) -> urllib.request.Request | None:
-        fp.close()
-        return super().redirect_request(req, fp, *rest, **named)
 
 
 def refuse_loopback(proxy_ports: set[int], event: str, arguments: tuple[Any, ...]) -> None:
@@ -67,36 +46,53 @@ def _proxy_ports() -> set[int]:
     return {int(found[1]) for url in urls if (found := re.search(r":(\d+)/?$", url))}
 
 
-def download(url: str, file: IO[bytes], max_bytes: int, stall_s: float, tls: ssl.SSLContext | None = None) -> None:
+def download(
+    url: str,
+    file: IO[bytes],
+    max_bytes: int,
+    stall_s: float,
+    tls: ssl.SSLContext | None = None,
+    connect: Connect | None = None,
+) -> None:
     """Try once to replace the content of `file` with that of `url`. Raises SourceAway if a repeat may succeed, else
     FetchError, or OSError for the disk."""
     file.seek(0)
     file.truncate()
-    request = urllib.request.Request(url, headers={"User-Agent": "mesos-actor"})
+    opener = UrlOpener(urllib3.Timeout(connect=stall_s, read=stall_s), tls, connect)
     try:
-        opener = urllib.request.build_opener(_SchemeGuard, _Redirects, urllib.request.HTTPSHandler(context=tls))
-        with opener.open(request, timeout=stall_s) as response:
-            while chunk := response.read1(_CHUNK_BYTES):
-                if file.tell() + len(chunk) + (response.length or 0) > max_bytes:
-                    text = f"it has more than the {max_bytes} bytes left for the task's files; request more disk"
-                    raise FetchError(text)
-                file.write(chunk)
-            if response.length:
-                raise SourceAway(f"the connection ended {response.length} bytes before the end of the file")
-    except urllib.error.HTTPError as error:
-        error.close()
-        kind = SourceAway if error.code in TEMPORARY_STATUSES else FetchError
-        raise kind(f"the server answered {error.code} {http.client.responses.get(error.code, '')}") from None
-    except (urllib.error.URLError, http.client.HTTPException, ConnectionError, TimeoutError, ssl.SSLError) as error:
-        cause = error.reason if isinstance(error, urllib.error.URLError) else error
-        if isinstance(cause, TimeoutError):
-            raise SourceAway(f"the server sent nothing for {stall_s:g} s") from None
-        if isinstance(cause, ssl.SSLCertVerificationError):
-            text = f"the server's certificate is not trusted ({cause.verify_message}); see SSL_CERT_FILE of the agent"
-            raise FetchError(text) from None
-        raise SourceAway(f"the download failed: {getattr(cause, 'strerror', '') or type(cause).__name__}") from None
-    except (ValueError, OverflowError):
-        raise FetchError("the URL, or the one to which the server redirects, is malformed") from None
+        with closing(opener), closing(opener.open(url, {})) as response:
+            _save(response, file, max_bytes)
+    except UntrustedCertificate as error:
+        raise FetchError(f"{error}; see SSL_CERT_FILE of the agent") from None
+    except UrlError as error:
+        raise FetchError(str(error)) from None
+    except ReadTimeoutError:
+        raise SourceAway(f"the server sent nothing for {stall_s:g} s") from None
+    except HTTPError as error:
+        raise SourceAway(_describe_failure(error)) from None
+
+
+def _save(response: urllib3.BaseHTTPResponse, file: IO[bytes], max_bytes: int) -> None:
+    if not 200 <= response.status < 300:
+        kind = SourceAway if response.status in TEMPORARY_STATUSES else FetchError
+        raise kind(f"the server answered {response.status} {http.client.responses.get(response.status, '')}")
+
+    while chunk := response.read1(_CHUNK_BYTES):
+        if file.tell() + len(chunk) + (response.length_remaining or 0) > max_bytes:
+            raise FetchError(f"it has more than the {max_bytes} bytes left for the task's files; request more disk")
+        file.write(chunk)
+
+
+def _describe_failure(error: HTTPError) -> str:
+    """Name the first cause, without anything that the peer has sent: the peer may be no web server."""
+    cause: BaseException = error
+    while (earlier := cause.__cause__ or cause.__context__) is not None:
+        cause = earlier
+
+    if isinstance(cause, IncompleteRead):
+        return f"the connection ended {cause.expected} bytes before the end of the file"
+    place = " at the proxy" if isinstance(error, ProxyError) else ""
+    return f"the download failed{place}: {getattr(cause, 'strerror', '') or type(cause).__name__}"
 
 
 def main() -> None:
@@ -109,15 +105,12 @@ def main() -> None:
     tls = None
     if order["user"] is not None:  # who may be unable to read the agent's modules and SSL_CERT_FILE
         "".encode("idna")
-        tls = ssl.create_default_context()
+        tls = make_tls_context()
 
-    def work(target: IO[bytes]) -> None:
-        with open(target.fileno(), "wb", closefd=False) as file:
-            download(order["url"], file, order["max_bytes"], order["stall_s"], tls)
+    with connecting_from(Outlet(*order["outlet"])) if order["outlet"] else nullcontext() as connect:
 
-    with ExitStack() as stack:
-        if order["outlet"]:
-            connect = stack.enter_context(connecting_from(Outlet(*order["outlet"])))
-            # http.client opens all connections with this function, also those to a proxy.
-            setattr(socket, "create_connection", lambda address, wait_s, _: connect(address, wait_s))  # noqa: B010
+        def work(target: IO[bytes]) -> None:
+            with open(target.fileno(), "wb", closefd=False) as file:
+                download(order["url"], file, order["max_bytes"], order["stall_s"], tls, connect)
+
         answer(work, MAX_MEMORY_BYTES, order["user"])

@@ -76,7 +76,7 @@ def run_in_helper(
     # Locate the packages without importing them: most agents never need most of them.
     specs = [
         importlib.util.find_spec(name)
-        for name in ("mesos_actor", "msgspec", "isal", "zstandard", "jinja2", "markupsafe")
+        for name in ("mesos_actor", "msgspec", "urllib3", "isal", "zstandard", "jinja2", "markupsafe")
     ]
     paths = dict.fromkeys(str(Path(spec.origin).parents[1]) for spec in specs if spec is not None and spec.origin)
     process = subprocess.Popen(

@@ -310,6 +310,8 @@ class LookUpImage(Message, frozen=True):
     pulls: bool = False
     """As in FindDigest. The order is then repeated until it has an answer."""
     user: Id[str] = ""
+    known_digest: Id[str] = ""
+    """As in ResolveImage."""
 
 
 class ShutdownFramework(Message, frozen=True):

@@ -119,6 +119,8 @@ class ResolveImage(Message, frozen=True):
     role: Id[Role]
     container: ContainerSpec
     constraints: Annotated[tuple[Id[str], ...], msgspec.Meta(max_length=MAX_DEMAND_CONSTRAINTS)] = ()
+    known_digest: Id[str] = ""
+    """The digest that the job has now. It is the answer if the tag names the same images, with other attestations."""
 
 
 class Instruct(Message, frozen=True):

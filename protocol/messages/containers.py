@@ -170,6 +170,8 @@ class FindDigest(Message, frozen=True):
     """Get the image onto the host instead. The answer then has no digest."""
     is_repeat: bool = False
     """The leader still waits for this pull. The answer, if any, has the pull's progress."""
+    known_digest: Id[str] = ""
+    """As in ResolveImage."""
 
 
 class PullImage(Message, frozen=True):

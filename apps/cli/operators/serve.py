@@ -66,6 +66,7 @@ START_OPTIONS = {
     "docker-volumes": ("PRINCIPAL=VOLUME[,…]", "Let a user's tasks mount a named Docker volume."),
     "registry-auth": ("FILE", "Docker's config.json with logins for image registries. Every task may use them."),
     "registry-ca": ("FILE", "Further certificates to trust for image registries, as PEM."),
+    "registry-mirrors": ("REGISTRY=MIRROR[,…]", "Mirrors to ask first for images: docker.io=mirror.lan:5000."),
     "insecure-registries": ("HOST:PORT[,…]", "Image registries that may answer in plain HTTP."),
     "allowed-devices": ("PATH[,…]", "Devices that every task may use, such as /dev/fuse or /dev/infiniband."),
     "visible-gpus": ("GPU[,…]", "The GPUs that tasks may get, by index, UUID or PCI address. Others are left out."),

@@ -109,7 +109,7 @@ class ImagePins:
         image = container.image
         current = self._current_digests.get(image, "")
         try:
-            answer = self._resolve(container, shape)
+            answer = self._resolve(container, shape, current)
         except InvalidInput as error:
             # Hosts may have the image, so a registry's outage must neither stop a job nor replace its copies.
             result = f"stays at {current[:SHORT_DIGEST_CHARS]}" if current else "may differ between hosts"
@@ -127,13 +127,13 @@ class ImagePins:
             tell(f"{image} has moved from {current[:SHORT_DIGEST_CHARS]} to {digest[:SHORT_DIGEST_CHARS]}")
         return digest
 
-    def _resolve(self, container: ContainerTable, shape: GroupShape) -> OperationResult:
+    def _resolve(self, container: ContainerTable, shape: GroupShape, known_digest: str = "") -> OperationResult:
         """Return the answer with the digest or the denial. Raises InvalidInput if the cluster cannot tell."""
         role = Role(self._cluster.ask(lambda client: ask_role(client, self._role)))
         wanted = ContainerSpec(
             container.image, container.type, network=container.network, pull_secret=container.pull_secret
         )
-        request = ResolveImage(new_id(), role, wanted, shape.needs(role).constraints)
+        request = ResolveImage(new_id(), role, wanted, shape.needs(role).constraints, known_digest)
 
         with activity(f"looking up {container.image}"):
             while True:  # the leader gives each of a few hosts a deadline

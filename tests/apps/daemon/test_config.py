@@ -119,6 +119,7 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
         "docker_volumes": "airflow=dags, airflow=logs",
         "registry_auth": str(tmp_path / "auth.json"),
         "registry_ca": str(tmp_path / "ca.pem"),
+        "registry_mirrors": "docker.io=a.lan:5000/hub, ghcr.io=b.lan",
         "insecure_registries": "a.lan, b.lan:5000",
         "confine_all": "true",
         "trust_clients": "true",
@@ -149,6 +150,9 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
         ("isolation", "cgroup", "did you mean"),
         ("registry_auth", "/dev/null", "is not a config.json"),
         ("registry_ca", "/dev/null", "name a PEM file"),
+        ("registry_mirrors", "https://a.lan", "is not REGISTRY=HOST"),
+        ("registry_mirrors", "hub=a.lan", "is not REGISTRY=HOST"),
+        ("registry_mirrors", "docker.io=a.lan,docker.io=b.lan", "has several mirrors"),
         ("insecure_registries", "http://a.lan", "is not HOST or HOST:PORT"),
         (
             "container_subnet",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import socket
 import ssl
 import subprocess
@@ -193,8 +194,8 @@ def test_redirected_layer_is_fetched_without_our_token(pull: Pull, registry: Reg
 @pytest.mark.parametrize(
     ("location", "text"),
     [
-        ("file:///etc/passwd", "redirects to 'file:///etc/passwd', which is not https"),
-        ("/v2/team/app/manifests/v1", "redirects more than 5 times"),
+        ("file:///etc/passwd", "redirects to a less secure protocol, file, which is not https"),
+        ("/v2/team/app/manifests/v1", "redirects more than 10 times"),
     ],
 )
 def test_bad_redirections(pull: Pull, registry: Registry, location: str, text: str) -> None:
@@ -255,7 +256,7 @@ def test_requests_can_have_a_deadline(pull: Pull, registry: Registry) -> None:
 def test_only_loopback_and_what_the_operator_named_goes_without_tls() -> None:
     def base(text: str, *insecure: str) -> str:
         source = RegistrySource(parse_image_reference(text), RegistryOptions(insecure=insecure))
-        with patch.object(source, "_request", side_effect=SSLError("no TLS")):
+        with patch.object(source._opener, "open", side_effect=SSLError("no TLS")):
             source._choose_scheme()
         source.close()
         return source._base
@@ -376,7 +377,7 @@ def test_a_document_with_very_many_values_is_refused_undecoded(monkeypatch: pyte
 def test_a_teams_pull_reads_only_so_many_bytes_of_headers(
     pull: Pull, registry: Registry, monkeypatch: pytest.MonkeyPatch, size_bytes: int
 ) -> None:
-    monkeypatch.setattr("mesos_actor.isolation.images.registry.MAX_HEAD_BYTES", 1_000)
+    monkeypatch.setattr("mesos_actor.isolation.urls.MAX_HEAD_BYTES", 1_000)
     registry.fault = lambda handler, _path: handler.tell(status=404, Padding="x" * size_bytes) or True
 
     with pytest.raises(ImageError, match="answers 404" if size_bytes < 1_000 else "more than 1000 bytes of headers"):
@@ -397,3 +398,46 @@ def test_a_lookup_logs_in_and_needs_no_get_if_head_tells_the_digest(registry: Re
     handler: Any = registry.server.RequestHandlerClass
     handler.do_HEAD = lambda self: self.tell(200, Docker_Content_Digest=digest)
     assert (look_up_image(image, RegistryOptions(), None).digest, registry.requests) == (digest, [])
+
+
+def test_a_mirror_is_asked_first_and_never_gets_the_login(registry: Registry, store: ImageStore) -> None:
+    registry.token = "anonymous"
+    options = RegistryOptions(mirrors={"far.invalid": f"{registry.host}/team"})
+    source = RegistrySource(parse_image_reference("far.invalid/app:v1"), options, Login(*USER))
+
+    assert store.add(source, "app").layers == (sha(LAYER),)
+    assert look_up_image("far.invalid/app:v1", options, Login(*USER)).digest == sha(registry.tags["v1"])
+    assert {authorization for _, authorization in registry.requests} == {"", "Bearer anonymous"}
+
+
+@pytest.mark.parametrize("mirror", ["127.0.0.1:1", "{host}/empty"])
+def test_the_registry_gives_what_its_mirror_cannot(pull: Pull, registry: Registry, mirror: str) -> None:
+    mirrors = {registry.host: mirror.format(host=registry.host)}
+
+    assert pull(mirrors=mirrors).layers == (sha(LAYER),)
+    with pytest.raises(ImageError, match=r"answers 404.*; its mirror: "):
+        pull(":none", mirrors=mirrors)
+
+
+@pytest.mark.parametrize("platforms", [["amd64"], ["amd64", "arm64"]])
+def test_a_known_digest_stays_while_only_attestations_change(registry: Registry, platforms: list[str]) -> None:
+    def push(build: bytes, images: list[str]) -> str:
+        entries: list[object] = [{"digest": sha(image.encode()), "size": 1} for image in images]
+        annotations = {"vnd.docker.reference.type": "attestation-manifest"}
+        entries.append({"digest": sha(build), "size": 1, "annotations": annotations})
+        index = json.dumps({"schemaVersion": 2, "manifests": entries}).encode()
+        registry.tags["v1"] = registry.blobs[sha(index)] = index
+        return sha(index)
+
+    def look_up() -> str:
+        return look_up_image(f"{registry.host}/team/app:v1", RegistryOptions(), None, first).digest
+
+    first = push(b"1", platforms)
+    changed = push(b"2", [*platforms[:-1], "other code"])
+    assert look_up() == changed
+
+    rebuilt = push(b"3", platforms)
+    assert look_up() == first
+
+    del registry.blobs[first]
+    assert look_up() == rebuilt

@@ -26,17 +26,22 @@ MAX_INTERVAL_US = 32 * SECOND_US
 SAMPLES_PER_AGE = 10
 INTERVAL_PER_CONTAINER_US = SECOND_US // 4
 """After its first sample, each container waits this long for each on the host. So a full host costs no more."""
+IDLE_FACTOR = 2
+"""A container that has used no CPU between its last two samples waits that many times as long for the others."""
 
 
 class _Sampled(Struct):
     started_us: int
     due_us: int
     has_curve: bool = False
+    cpu_time_ms: int = 0
+    is_idle: bool = False
 
 
-def interval_us(age_us: int, containers: int) -> int:
+def interval_us(age_us: int, containers: int, is_idle: bool = False) -> int:
     """Return the time between the samples of a container of this age, on a host with so many."""
-    wanted_us = max(min(age_us // SAMPLES_PER_AGE, MAX_INTERVAL_US), containers * INTERVAL_PER_CONTAINER_US)
+    turn_us = containers * INTERVAL_PER_CONTAINER_US * (IDLE_FACTOR if is_idle else 1)
+    wanted_us = max(min(age_us // SAMPLES_PER_AGE, MAX_INTERVAL_US), turn_us)
     rounded_us = MIN_INTERVAL_US
     while rounded_us < wanted_us:
         rounded_us *= 2
@@ -108,7 +113,8 @@ class CurveSampler:
         for container_id, sampled in self._sampled.items():
             if sampled.due_us <= now_us:
                 due.append(container_id)
-                sampled.due_us = _next_on_grid(now_us, interval_us(now_us - sampled.started_us, len(self._sampled)))
+                step_us = interval_us(now_us - sampled.started_us, len(self._sampled), sampled.is_idle)
+                sampled.due_us = _next_on_grid(now_us, step_us)
 
         if due:
             self._requests.measure_some(ctx, due, self._store)
@@ -134,7 +140,10 @@ class CurveSampler:
             if container is None or sampled is None:
                 continue
 
+            sampled.is_idle = sampled.has_curve and usage.cpu_time_ms == sampled.cpu_time_ms
+            sampled.cpu_time_ms = usage.cpu_time_ms
             sampled.has_curve = True
+
             gpus = self._gpu_use.of(container_id, ctx.now_us)
             sample = UseSample(
                 framework_id=container.framework_id,

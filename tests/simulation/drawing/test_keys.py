@@ -30,7 +30,7 @@ SEEDS = 1_000
 OF_THE_PROCESS = {
     *("shell", "env", "env_file", "secret_env", "secrets", "credential", "template", "uris", "files", "packages"),
     *("cwd", "terminal", "user", "umask", "rlimits", "output", "stop_signal", "group_volumes", "reuse_container"),
-    "workdir",
+    *("workdir", "oom_kill"),
 }
 """What a host does to start a process once the task is there. The simulated hosts run no real process. If a host cannot
 do so, as for want of a file or a secret, the launch fails, and failed launches are drawn."""

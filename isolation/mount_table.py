@@ -19,6 +19,8 @@ class Mount(NamedTuple):
     point: str
     kind: str
     """The type of its file system, such as `ext4`."""
+    options: str = ""
+    """Those of its file system, separated by commas."""
 
 
 def unescape(path: str) -> str:
@@ -34,5 +36,6 @@ def read_mounts() -> list[Mount]:
     with open(MOUNTINFO, encoding="utf-8", errors="surrogateescape", newline="\n") as lines:
         for line in lines:
             of_mount, _, of_file_system = line.partition(" - ")
-            mounts.append(Mount(unescape(of_mount.split(" ")[4]), of_file_system.partition(" ")[0]))
+            words = of_file_system.split()
+            mounts.append(Mount(unescape(of_mount.split(" ")[4]), kind=words[0], options=words[-1]))
     return mounts

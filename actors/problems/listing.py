@@ -67,6 +67,10 @@ _CONDITIONS = {
     "address-taken": ("the address of another agent", "Start the agent with --advertise and an address of its own."),
     "clock": ("a changed clock", "Restart the agent; its tasks keep running."),
     "slow-sync": ("a slow disk", "Check the disks of the work directory and the volumes. The tasks finish afterwards."),
+    "image-copies": (
+        "to copy an image, which takes time and disk",
+        "If a layer is the cause, build the image again. The agent's log has the details, as image_copied.",
+    ),
     "exit-log": ("a damaged exit log", "Check the host's disk."),
     HEALTH_CHECK: ("failed the health check", "Repair the host. The host takes work again when the check passes."),
     UNCHECKED: ("not finished the first health check", "Wait for the check, at most for health_check_timeout."),

@@ -23,6 +23,7 @@ Fields, all optional, built by plan.fields_of:
     volumes          [{source, within, target, read_only, opened_as}...], mounted in this order. opened_as is like user
                      One volume may have an id_mapping, with which it is mounted. The agent's own volumes have a
                      version, and a container is reused while that stays the same (pipeline/own_view.py)
+                     With follows_host, a volume shows what the host mounts below it later
     driver_mounts    like volumes, and mounted before them
     hooks            with a root: {bundle: an empty directory, programs: [{path, args, env, timeout_s}...]} (hooks.py)
     warning          a line for the command's standard error

@@ -130,6 +130,9 @@ def mount_all(fields: dict[str, Any], user_namespace: int | None = None, volume_
     `volume_namespace` is from `create_volume_namespace`.
     """
     namespaces = fields.get("namespaces", ())
+    with _step("keep the mounts of the container from the host"):
+        linux_calls.set_propagation(linux_calls.MS_SLAVE)
+
     # The root and the volumes are detached from the host's paths before any of those is covered.
     root = None
     if fields.get("overlay"):
@@ -139,8 +142,9 @@ def mount_all(fields: dict[str, Any], user_namespace: int | None = None, volume_
     wanted = (*fields.get("driver_mounts", ()), *fields.get("volumes", ()))
     volumes = [take_volume(volume, volume_namespace) for volume in wanted]
     mask = os.umask(0)
-    with _step("detach the mounts of the container from the host's"):
-        linux_calls.set_propagation(linux_calls.MS_SLAVE if root is None else linux_calls.MS_PRIVATE)
+    if root is not None:
+        with _step("detach the mounts of the container from the host's"):
+            linux_calls.set_propagation(linux_calls.MS_PRIVATE)
     hooks = fields.get("hooks", {})
     mount_point = make_bundle(hooks["bundle"]) if hooks else "/"
     inside = _root(root, mount_point, read_only=bool(fields.get("read_only")))
@@ -238,10 +242,25 @@ def _overlay(overlay: Sequence[Any], user_namespace: int | None) -> int:
         os.chdir(store)
         if user_namespace is not None:
             map_layers(options["lowerdir"].split(":"), user_namespace)
-        mount = linux_calls.new_mount("overlay", options, MOUNT_ATTR_NODEV)
+
+        # Unless it is volatile, the end of an overlay writes out the whole disk, for files that are deleted next.
+        work = options["workdir"]
+        _allow_another_mount(work)
+        linux_calls.mount_overlay(work, options | {"volatile": ""})
+        with closed_after(os.open(work, _DIRECTORY)) as top:
+            mount = linux_calls.clone_mount(top)
+        linux_calls.detach_mount(work)
     os.fchdir(here)
     os.close(here)
     return mount
+
+
+def _allow_another_mount(work: str) -> None:
+    """Remove the mark with which a volatile overlay forbids a second mount. A launch whose launcher has died is
+    repeated in the same directories; after a crash of the host, which the mark is for, they are made anew."""
+    with closed_after(os.open(work, _DIRECTORY)) as directory, suppress(FileNotFoundError):
+        os.unlink("work/incompat/volatile/dirty", dir_fd=directory)
+        os.rmdir("work/incompat/volatile", dir_fd=directory)
 
 
 def create_volume_namespace(fields: dict[str, Any]) -> int | None:
@@ -261,7 +280,8 @@ def take_volume(volume: dict[str, Any], volume_namespace: int | None = None) -> 
         if volume_namespace is not None and "id_mapping" in volume:
             linux_calls.map_mount_ids(mount, volume_namespace)
         read_only = MOUNT_ATTR_RDONLY if volume.get("read_only") else 0
-        linux_calls.change_mount(mount, _NO_SUID_DEV | read_only, recursive=True)
+        propagation = linux_calls.MS_SLAVE if volume.get("follows_host") else linux_calls.MS_PRIVATE
+        linux_calls.change_mount(mount, _NO_SUID_DEV | read_only, recursive=True, propagation=propagation)
         return mount, source
 
 

@@ -25,8 +25,8 @@ MAX_GROUPS: Final = 1_000
 MAX_ID: Final = (1 << 32) - 2
 """The largest valid id; the next value means "no id"."""
 MAX_PATH_BYTES: Final = 4_095
-MAX_OPTION_BYTES: Final = 255
-"""Maximum length of a mount option (fs/fsopen.c, fsconfig: 256 including the terminator)."""
+MAX_OPTION_BYTES: Final = 1_300
+"""Maximum length of each of an overlay's three options, which share one page. Enough for 127 layers."""
 
 MASKED: Final = (
     *("/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats"),
@@ -47,6 +47,8 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     within: str = ""
     opened_as: User | None = None
     """The user whose ids open the path below `within`; None: the agent's."""
+    follows_host: bool = False
+    """It shows what the host mounts below `source` later, with the host's flags (later_mounts.py)."""
 
 
 class Overlay(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,6 +108,8 @@ class Confinement(msgspec.Struct, frozen=True, kw_only=True):
     """The command's capabilities."""
     bounding: tuple[str, ...] = ()
     """The capability bounding set, which must include them."""
+    warning: str = ""
+    """A line for the command's standard error."""
 
 
 def fields_of(confinement: Confinement, machine: str = "") -> dict[str, Any]:
@@ -127,6 +131,7 @@ def fields_of(confinement: Confinement, machine: str = "") -> dict[str, Any]:
         "output_pipes": plan.pipes_output or None,
         "no_init": not plan.has_init or None,
         "shm_bytes": plan.shm_bytes,
+        "warning": plan.warning,
         **_files(plan),
         **_privileges(plan, machine or platform.machine()),
     }
@@ -221,6 +226,8 @@ def _volumes(plan: Confinement, *, own_dev: bool) -> list[dict[str, Any]]:
             "target": target,
             "read_only": volume.read_only,
         }
+        if volume.follows_host:
+            found[target]["follows_host"] = True
         if volume.opened_as is not None:
             found[target]["opened_as"] = _user(volume.opened_as)
     if plan.sandbox_mapping is not None:

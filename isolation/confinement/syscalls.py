@@ -56,7 +56,9 @@ MOUNT_ATTR_NOEXEC = 0x8
 _MOUNT_ATTR_IDMAP = 0x100000
 MS_SLAVE = 1 << 19
 MS_PRIVATE = 1 << 18
+_MS_NODEV = 4
 _MNT_DETACH = 2
+_MAX_MOUNT_DATA_BYTES = 4_095
 
 KEEP_SIZE = 0x01
 PUNCH_HOLE = 0x02
@@ -245,9 +247,17 @@ def new_mount(kind: str, options: dict[str, str], attributes: int) -> int:
         os.close(context)
 
 
-def change_mount(mount: int, attributes: int, *, recursive: bool) -> None:
-    """Add MOUNT_ATTR_ flags to a mount, and to its submounts if `recursive`. Also makes propagation private."""
-    wanted = _MountAttributes(attr_set=attributes, propagation=MS_PRIVATE)
+def mount_overlay(path: str, options: dict[str, str]) -> None:
+    """Mount an overlay without devices at `path`. mount(2) takes a page of options, `new_mount` 255 bytes for each."""
+    data = os.fsencode(",".join(f"{name}={value}" if value else name for name, value in options.items()))
+    if len(data) > _MAX_MOUNT_DATA_BYTES:  # the kernel would cut the rest off
+        raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG))
+    _checked(_libc.mount(b"overlay", os.fsencode(path), b"overlay", ctypes.c_ulong(_MS_NODEV), data))
+
+
+def change_mount(mount: int, attributes: int, *, recursive: bool, propagation: int = MS_PRIVATE) -> None:
+    """Add MOUNT_ATTR_ flags to a mount, and to its submounts if `recursive`. Also sets their propagation."""
+    wanted = _MountAttributes(attr_set=attributes, propagation=propagation)
     flags = _AT_EMPTY_PATH | (_AT_RECURSIVE if recursive else 0)
     syscall(_SYS_MOUNT_SETATTR, mount, b"", flags, ctypes.byref(wanted), ctypes.sizeof(wanted))
 

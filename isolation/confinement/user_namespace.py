@@ -77,8 +77,7 @@ def _hold(owner: int, parent: socket.socket) -> NoReturn:
 
 def map_layers(layers: Iterable[str], namespace: int) -> None:
     """Cover each directory with an idmapped mount of itself: before Linux 6.15, overlayfs takes no detached mounts.
-    The caller must be in its own mount namespace. Raises OSError."""
-    linux_calls.set_propagation(linux_calls.MS_PRIVATE)
+    The caller must be in its own mount namespace, from which no mount propagates. Raises OSError."""
     for path in layers:
         with (
             closed_after(os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)) as layer,
@@ -94,6 +93,7 @@ def probe() -> None:
     try:
         namespace = _create({"owner": 0, "uid_map": [[0, 1, 1]], "gid_map": [[0, 1, 1]]})
         linux_calls.unshare(linux_calls.CLONE_NEWNS)
+        linux_calls.set_propagation(linux_calls.MS_PRIVATE)
         map_layers(layers, namespace)
         linux_calls.new_mount("overlay", {"lowerdir": ":".join(layers)}, linux_calls.MOUNT_ATTR_RDONLY)
     except OSError as error:

@@ -35,32 +35,39 @@ class StoredLayer(msgspec.Struct, frozen=True):
     unpacked: Unpacked
 
 
+class CopyReason(msgspec.Struct, frozen=True):
+    """Why an image is copied. Every user may read `text`, so only `path` names a file of the image."""
+
+    text: str
+    path: str = ""
+
+
 class RootfsPlan(msgspec.Struct, frozen=True):
     """The layers of an image in their store, lowest first."""
 
     store: str
     layers: tuple[StoredLayer, ...]
 
-    def why_copy(self, user_xattr: bool = False) -> str:
-        """Why overlayfs cannot represent the image, so that it must be copied; empty if an overlay works.
+    def why_copy(self, user_xattr: bool = False) -> CopyReason | None:
+        """Why overlayfs cannot represent the image, so that it must be copied; None if an overlay works.
 
         `user_xattr`: the overlay is mounted in a user namespace, where only `user.` attributes are read.
         """
         if not self.layers:
-            return "the image has no layers"
+            return CopyReason("the image has no layers")
         sign = _USER if user_xattr else _TRUSTED
         for number, layer in enumerate(self.layers):
             if layer.unpacked.opaque and sign not in layer.unpacked.opaque_xattrs:
-                return f"the store's file system did not keep {sign}"
+                return CopyReason(f"the work directory's file system did not keep the attribute {sign}")
             if layer.unpacked.lower_links:
-                return f"{layer.unpacked.lower_links[0][0]!r} is a hard link to a file of another layer"
+                return CopyReason("a layer has a hard link to a file of another", layer.unpacked.lower_links[0][0])
             for path in layer.unpacked.hiding:
                 if path and not self._is_merged(number, path):
-                    return f"a layer takes files out of the directory {path!r}, which no other has"
+                    return CopyReason("a layer takes files out of a directory that no other has", path)
             for path in layer.unpacked.implied:
                 if number and path and self._would_change(number, path):
-                    return f"a layer uses the directory {path!r} of another without naming it"
-        return ""
+                    return CopyReason("a layer uses a directory of another without naming it", path)
+        return None
 
     def _is_merged(self, number: int, path: str) -> bool:
         """Whether a layer below `number` also has the directory. Only then does overlayfs hide whiteouts in listings;

@@ -79,9 +79,9 @@ def test_overlay_is_put_together_in_its_store() -> None:
         (LAYERS, "", "overlay: of 2 layers for root ''"),
         (Overlay(store="/s", lower=(), upper="/u", work="/w"), "/image", "overlay: of 0 layers"),
         (
-            Overlay(store="/s", lower=("l" * 300,), upper="/u", work="/w"),
+            Overlay(store="/s", lower=("l" * 1_301,), upper="/u", work="/w"),
             "/image",
-            "lowerdir has 300 bytes: at most 255",
+            "lowerdir has 1301 bytes: at most 1300",
         ),
         (Overlay(store="/s", lower=("l",), upper="/u,x", work="/w"), "/image", "upperdir has .* without ','"),
     ],

@@ -113,6 +113,7 @@ def test_an_entry_point_prepares_its_files_and_drops_to_its_own_user(
     assert (team.sandbox("c1") / "given").stat().st_uid == TEAM
     assert (team.volume / "own/rows").stat().st_uid >= FIRST_ID
     assert not is_copied or "images_copied" in dict(team.inbox.logged)
+    assert ("only with Linux 5.19" in str(team.inbox.messages)) == is_copied
     for private in (team.sandbox("c1") / "given", team.volume / "own", team.work_dir / "secrets/c1/files/db"):
         assert private.exists()
         for user, group in ((472, 472), (1_000, pwd.getpwuid(TEAM).pw_gid)):

@@ -16,12 +16,11 @@ from typing import Any
 import pytest
 import zstandard
 
-from mesos_actor.isolation.confinement.plan import MAX_OPTION_BYTES
 from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.isolation.images.blob import Blob, UnpackLimits
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.manifest import ImageConfig
-from mesos_actor.isolation.images.rootfs import copy_rootfs
+from mesos_actor.isolation.images.rootfs import CopyReason, copy_rootfs
 from mesos_actor.isolation.images.source import LayerBlob, Resolved, disk_source
 from mesos_actor.isolation.images.store import (
     ImageCaches,
@@ -108,17 +107,9 @@ def test_plan_and_copy(store: ImageStore, tmp_path: Path) -> None:
 
     assert plan is not None
     assert plan.lower == ("s/2", "s/1")
-    assert plan.why_copy() == ""
+    assert plan.why_copy() is None
     copy_rootfs(plan, str(tmp_path / "root"))
     assert tree_of(tmp_path / "root") == {"b": ("file", 0o644, b"3", "b")}
-
-
-def test_50_layers_fit_into_one_mount(store: ImageStore) -> None:
-    layers = [archive(member(f"f{number}", b"")) for number in range(50)]
-    plan = store.hold(store.add(MemorySource(*layers), "deep").image_id, "c.1")
-
-    assert plan is not None
-    assert len(":".join(plan.lower)) <= MAX_OPTION_BYTES
 
 
 def test_directory_that_a_layer_only_implies_needs_a_copy(store: ImageStore, tmp_path: Path) -> None:
@@ -126,7 +117,7 @@ def test_directory_that_a_layer_only_implies_needs_a_copy(store: ImageStore, tmp
     plan = store.hold(store.add(MemorySource(*layers), "app").image_id, "c.1")
 
     assert plan is not None
-    assert plan.why_copy() == "a layer uses the directory 'tmp' of another without naming it"
+    assert plan.why_copy() == CopyReason("a layer uses a directory of another without naming it", "tmp")
     copy_rootfs(plan, str(tmp_path / "root"))
     assert tree_of(tmp_path / "root")["tmp"] == ("directory", 0o1777)
 

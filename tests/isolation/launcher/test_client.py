@@ -154,6 +154,7 @@ def test_a_launcher_gets_no_field_that_it_does_not_know(tmp_path: Path) -> None:
 def test_a_launcher_that_names_no_fields_gets_no_launch(client: LauncherClient) -> None:
     client._loop = Mock()
     client._on_message({"k": "welcome", "version": 1, "pid": 77, "damage": ""})
+    assert client.has_old_mounts
     client._on_all_listed()
 
     with pytest.raises(ValueError, match=r"earlier release .* drain the host"):

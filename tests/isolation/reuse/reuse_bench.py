@@ -67,9 +67,10 @@ class Job(Bench):
     isolators: tuple[BaseIsolator, ...] = ()
     resources = Resources.of(cpus=1, mem=64)
     framework = "f"
+    has_cgroups = True
 
     def containerizer(self, path: Path, sources: Sources) -> ProcessContainerizer:
-        isolators = (*self.isolators, isolator.RootIsolator(path))
+        isolators = (*self.isolators, isolator.RootIsolator(path, [str(path.parent)], has_cgroups=self.has_cgroups))
         return ProcessContainerizer(
             path, launcher_idle_s=5, isolators=isolators, sources=sources, settings=self.settings
         )

@@ -23,6 +23,7 @@ from ...protocol.messages.values import Volume
 from ...protocol.ownership import TRUSTED
 from ...protocol.validation.container import sandbox_source
 from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
+from ..confinement import later_mounts
 from ..disk.block_device import NoDisk, disk_for
 from ..host_paths.accounts import refresh_account
 from ..host_paths.processes import cancelled_by, helper_of
@@ -31,6 +32,7 @@ from ..images.errors import FULL_ERRNOS, ImageError, image_failure_text
 from ..images.logins import login_of
 from ..images.source import open_regular
 from ..inside import real_path
+from ..mount_table import read_mounts
 from ..pipeline.command import CommandError, as_host_user, host_identity, owner_of
 from ..pipeline.fetch import DEFAULT_SOURCES, Sources, fetch
 from ..pipeline.helper_process import FetchError
@@ -271,6 +273,9 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             if problem is not None:
                 raise IsolatorError("sandbox", problem)
             mount["Source"] = real
+
+            if warning := later_mounts.warning_of(real, "Docker Engine runs the task", read_mounts()):
+                self.relay.add_note(self.sandbox, warning)
 
     def _check_named(self, volume: Volume) -> None:
         """The engine would silently create a missing volume as an empty local one."""

@@ -141,6 +141,11 @@ class Relay:
             except OSError as error:
                 self._warn(f"{stream}: {error.strerror}")
 
+    def add_note(self, sandbox: str, text: str) -> None:
+        """Append a line of ours to the task's standard error. Raises OSError."""
+        with self._open_stream(sandbox, "stderr") as file:
+            file.write(os.fsencode(f"mesos-actor: {text}\n"))
+
     def _open_stream(self, sandbox: str, stream: str) -> BinaryIO:
         """Open a stream's file for appending. If the task has replaced that file, its output is discarded."""
         flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK | os.O_NOCTTY | os.O_NOFOLLOW

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.docker import container_thread
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
+from mesos_actor.isolation.mount_table import Mount
 from mesos_actor.isolation.pipeline.fetch import Downloads
 from mesos_actor.isolation.pipeline.helper_process import FetchError
 from mesos_actor.protocol.ids import ContainerId
@@ -339,6 +340,21 @@ def test_a_directory_that_others_can_write_makes_the_paths_below_it_changeable(
 
     assert container_thread._changeable_parent(volume) == (tmp_path / "shared" if is_refused else None)
     assert container_thread._changeable_parent(tmp_path / "shared") is None
+
+
+def test_a_task_is_told_that_its_volume_shows_no_automounts(
+    bench: Any, make_launch: MakeLaunch, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data = tmp_path / "allowed" / "data"
+    data.mkdir(parents=True)
+    mounts = [Mount(str(data), "autofs", "rw,indirect")]
+    monkeypatch.setattr("mesos_actor.isolation.docker.container_thread.read_mounts", lambda: mounts)
+
+    spec = ContainerSpec("app", volumes=(Volume(str(data), "/data"),))
+    bench.send(make_launch(A, Command(("true",), container=spec)))
+    bench.expect(ContainerExited, A)
+
+    assert f"{data} will not show what autofs mounts" in (bench.sandbox(A) / "stderr").read_text()
 
 
 def test_a_named_volume_must_exist_with_its_driver(

@@ -11,7 +11,7 @@ import os
 import stat
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +42,7 @@ from .engine import Engine, EngineError, ignoring
 from .private_images import ImagePermit
 from .processes import is_in_container, runs_in_container
 from .relay import Relay, RelayReport
+from .saved_states import SavedState, save_state
 from .spec import (
     EngineState,
     create_parameters,
@@ -316,6 +317,10 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             self.tell("ended", ContainerExited(self.container_id, text="Docker Engine went away during the start"))
             return
 
+        if self.launch is not None:
+            with suppress(OSError):  # the next agent notices the missing state, and asks the engine
+                save_state(self.options.work_dir, self._name, state)
+
         is_visible = is_in_container(state.pid, state.engine_id)
         self.tell("started", state)
         tries_left = VANISHED_TRIES
@@ -345,6 +350,19 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             return None
         return msgspec.structs.replace(exited, killed=self.relay.is_marked_killed())
 
+    def find_exit_without_engine(self, saved: SavedState) -> ContainerExited | None:
+        """Return the exit of an earlier agent's container; None if that container may still run. Raises OSError."""
+        report = self.relay.poll()
+        if report is None:
+            return None
+
+        exited = exits.reported_exit(self.container_id, saved.state, report)
+        if exited is None and saved.has_ended():
+            exited = ContainerExited(self.container_id, text=exits.UNSEEN)
+        if exited is None:
+            return None
+        return msgspec.structs.replace(exited, killed=self.relay.is_marked_killed())
+
     def _reconnect(self, engine_id: str, report: RelayReport) -> ContainerExited | None:
         with ignoring("missing"), closing(self.open_engine()) as engine:
             state = engine.inspect(engine_id)
@@ -353,8 +371,8 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
                 return None
 
             exited = exits.unreported_exit(self.container_id, state, engine)
-            self.relay.fill_gap(engine, engine_id, self.sandbox, report)
-            return exited
+            report = self.relay.fill_gap(engine, engine_id, self.sandbox, report)
+            return exits.with_output_loss(exited, report)
         return ContainerExited(self.container_id, text=exits.REMOVED)
 
 

@@ -2,7 +2,7 @@
 
 The engine holds the persistent state: each container is labelled with its id and its agent's key. A restarted agent
 finds its running and exited containers by these labels, and removes orphans. Exits are resent until ForgetContainer,
-which removes the container from the engine.
+which removes the container from the engine. While the engine is away, saved_states.py stands in for its list.
 
 As with `docker stop`, TERM goes only to process 1. Without a handler, that process ignores it and gets KILL after the
 grace period.
@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
+import time
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from functools import partial
@@ -58,10 +59,11 @@ from ..pipeline.peaks import Peaks
 from ..pipeline.ports import taken_port_error
 from ..pipeline.threads import Threads
 from ..pipeline.usage import Measurements, ProcessTrees
-from .container_thread import ContainerThread, WatchOptions
+from .container_thread import VANISHED_TRIES, ContainerThread, WatchOptions
 from .engine import Engine, EngineError, ignoring, open_engine
 from .processes import kill_container
 from .relay import RELAYS_DIRECTORY, remove_other_reports
+from .saved_states import load_states, save_all_states
 from .spec import CONTAINER_LABEL, FRAMEWORK_LABEL, EngineState, agent_key, engine_name, engine_update
 
 CALL_THREADS = 8
@@ -144,6 +146,10 @@ class _Found(msgspec.Struct, frozen=True):
     state: EngineState
     sandbox: str
     exit: ContainerExited | None
+
+
+def _container_id_of(state: EngineState) -> ContainerId:
+    return ContainerId(state.labels.get(CONTAINER_LABEL, state.engine_id))
 
 
 class DockerContainerizer:
@@ -234,17 +240,22 @@ class DockerContainerizer:
     def _check_engine(self) -> None:
         """Ask the engine again and again whether it is there, and once for its containers. Runs on its own thread."""
         has_listed = False
+        has_loaded = False
+        load_at_s = time.monotonic() + VANISHED_TRIES * self._options.pause_s
         while not self._calls.closed.is_set():
             problem = ""
             try:
                 with closing(self._open()) as engine:
                     engine.ping()
                     if not has_listed:
-                        self._list(engine)
+                        self._list(engine, has_loaded)
                         has_listed = True
             except (EngineError, OSError) as error:
                 problem = f"Docker Engine: {error}"
             self._calls.on_loop(partial(self._on_checked, problem))
+            if not (has_listed or has_loaded) and time.monotonic() >= load_at_s:
+                with suppress(OSError):  # the next round tries again
+                    has_loaded = self._load_saved()
             self._calls.closed.wait(self._options.pause_s * (1 if problem else PAUSES_PER_PING))
 
     def _on_checked(self, problem: str) -> None:
@@ -256,22 +267,50 @@ class DockerContainerizer:
     def _on_refused(self, what: str, text: str) -> None:
         self._outlet.log("engine_refused", level="warning", what=what, text=text)
 
-    def _list(self, engine: Engine) -> None:
-        """Find this agent's containers. Runs on a thread."""
-        found = {}
+    def _list(self, engine: Engine, has_loaded: bool) -> None:
+        """Find this agent's containers. `has_loaded`: the saved ones are known already. Runs on a thread."""
+        states = {}
         for engine_id in engine.listed(self._key):
             with ignoring("missing"):
                 state = engine.inspect(engine_id)
-                container_id = ContainerId(state.labels.get(CONTAINER_LABEL, engine_id))
-                found[container_id] = self._examine(container_id, state)
-        remove_other_reports(self._work_dir, {engine_name(self._key, container_id) for container_id in found})
+                states[_container_id_of(state)] = state
+        if has_loaded:
+            self._calls.on_loop(partial(self._remove_unknown, states))
+            return
+
+        found = {container_id: self._examine(container_id, state) for container_id, state in states.items()}
+        by_name = {engine_name(self._key, container_id): state for container_id, state in states.items()}
+        remove_other_reports(self._work_dir, by_name)
+        save_all_states(self._work_dir, by_name)
         self._calls.on_loop(partial(self._on_listed, found))
 
-    def _examine(self, container_id: ContainerId, state: EngineState) -> _Found:
-        sandbox = ""
-        with suppress(InvalidInput):  # not ours, whatever its labels say
-            sandbox = sandbox_of(self._work_dir, FrameworkId(state.labels.get(FRAMEWORK_LABEL, "")), container_id)
+    def _load_saved(self) -> bool:
+        """Find this agent's containers without the engine, and return whether that was possible. Runs on a thread."""
+        saved_states = load_states(self._work_dir)
+        if saved_states is None:
+            return False
 
+        found = {}
+        for saved in saved_states:
+            container_id = _container_id_of(saved.state)
+            exited = self._idle_thread(container_id).find_exit_without_engine(saved)
+            found[container_id] = _Found(saved.state, self._sandbox_of(saved.state), exited)
+        self._calls.on_loop(partial(self._on_listed, found))
+        return True
+
+    def _remove_unknown(self, states: dict[ContainerId, EngineState]) -> None:
+        for container_id, state in states.items():
+            if container_id not in self._containers and container_id not in self._found:
+                self._adopt(container_id, _Found(state, "", None), is_asked_for=False)
+
+    def _sandbox_of(self, state: EngineState) -> str:
+        framework_id = FrameworkId(state.labels.get(FRAMEWORK_LABEL, ""))
+        with suppress(InvalidInput):  # not ours, whatever its labels say
+            return sandbox_of(self._work_dir, framework_id, _container_id_of(state))
+        return ""
+
+    def _examine(self, container_id: ContainerId, state: EngineState) -> _Found:
+        sandbox = self._sandbox_of(state)
         exited = None
         if sandbox and state.has_ended:
             exited = self._idle_thread(container_id, sandbox).wait_for_exit(state)

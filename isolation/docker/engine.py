@@ -30,6 +30,10 @@ ACTIONS = ("kill", "oom", "die", "stop", "destroy")
 """The events that tell how a container has ended."""
 MAX_HEADER_BYTES = 16 << 10
 MAX_LISTED = 100_000
+_NO_TLS_OR_SSH = (
+    "DOCKER_HOST: TLS and ssh are not supported; name the engine's Unix socket, and unset DOCKER_TLS_VERIFY and "
+    "DOCKER_CERT_PATH"
+)
 _NO_PROGRAM = re.compile(r'exec: "([^"]*)": (?:executable file not found|stat [^:]*: no such file)')
 
 
@@ -107,16 +111,20 @@ class Engine:
             urllib3.exceptions.HTTPError,
             OSError,
         )
-        options: Any = {"base_url": url} if url else docker.utils.kwargs_from_env()
         try:
+            options: Any = {"base_url": url} if url else docker.utils.kwargs_from_env()
+            address = docker.utils.parse_host(options.get("base_url"), tls=bool(options.get("tls")))
+            self._address = urlsplit(str(address))
+            if self._address.scheme not in ("http+unix", "http"):  # a relay takes over plain sockets
+                raise EngineError("refused", _NO_TLS_OR_SSH)
+
             # Without a version, the constructor queries the engine.
             self._api: Any = docker.APIClient(version=API_VERSION, timeout=CALL_TIMEOUT_S, **options)
             self._api.trust_env = False  # no ~/.netrc, no proxy: it would be read for every call
+        except docker.errors.TLSParameterError:
+            raise EngineError("refused", _NO_TLS_OR_SSH) from None
         except self._failures as error:
             raise EngineError("refused", f"{url or 'DOCKER_HOST'!s}: {error}") from None
-        self._address = urlsplit(str(docker.utils.parse_host(options.get("base_url"), tls=bool(options.get("tls")))))
-        if self._address.scheme not in ("http+unix", "http"):  # a relay takes over plain sockets
-            raise EngineError("refused", "DOCKER_HOST: TLS and ssh are not supported; name the engine's Unix socket")
         self._has_version = False
 
     def close(self) -> None:
@@ -270,8 +278,7 @@ class Engine:
             while (piece := self._call(lambda: next(pieces, None))) is not None:
                 yield piece
         finally:
-            with contextlib.suppress(AttributeError, OSError):  # a finished stream has no socket to close
-                pieces.close()
+            pieces._response.close()  # the stream's own `close` leaves the descriptor of an unfinished response open
 
     def attach(self, engine_id: str) -> socket.socket:
         """Return a socket with the frames of all output from now on."""

@@ -32,14 +32,19 @@ def reported_exit(container_id: ContainerId, state: EngineState, report: RelayRe
         return None
 
     ended = replace(state, exit_code=report.exit_code, oom="oom" in report.actions)
-    exited = exited_of(container_id, ended, killed=False)
-    if not report.dropped_bytes:
+    return with_output_loss(exited_of(container_id, ended, killed=False), report)
+
+
+def with_output_loss(exited: ContainerExited, report: RelayReport) -> ContainerExited:
+    """Return the exit with a text about output that could not be written. A success then has no status."""
+    if not report.error:
         return exited
 
     # The program got no error for these writes, so its success says nothing about its output.
-    text = f"{report.dropped_bytes:,} bytes of its output could not be written: {report.error}"
+    amount = f"at least {report.dropped_bytes:,} bytes" if report.dropped_bytes else "a part"
+    text = f"{amount} of its output could not be written: {report.error}"
     if exited.exit_status == 0:
-        return ContainerExited(container_id, text=text)
+        return ContainerExited(exited.container_id, text=text)
     return replace(exited, text="; ".join(filter(None, (exited.text, text))))
 
 

@@ -29,6 +29,9 @@ from . import relay_process
 from .engine import Engine, ignoring
 
 RELAYS_DIRECTORY = "docker_relays"
+REPORT_SUFFIX = ".json"
+STATE_SUFFIX = ".state"
+"""Of the file that saved_states.py keeps beside a report."""
 OVERLAP_S = 0.05
 """A file's time is coarse, so the log's entries from this long after that time may be in the file already."""
 MAX_OVERLAP_ENTRIES = 1_000
@@ -49,7 +52,7 @@ class RelayReport(msgspec.Struct, frozen=True):
     """The Unix time at which the output's connection ended; 0 if there is no report."""
     dropped_bytes: int = 0
     error: str = ""
-    """Why `dropped_bytes` of output could not be written."""
+    """Why output could not be written, by this relay or before it. At least `dropped_bytes` are missing then."""
 
 
 def remove_other_reports(work_dir: Path, names: Collection[str]) -> None:
@@ -64,7 +67,7 @@ class Relay:
     """The relay of the container with `name` in the engine. `warn` is told why output is not kept."""
 
     def __init__(self, work_dir: Path, name: str, warn: Callable[[str], None]) -> None:
-        self._report = work_dir / RELAYS_DIRECTORY / f"{name}.json"
+        self._report = work_dir / RELAYS_DIRECTORY / f"{name}{REPORT_SUFFIX}"
         self._kill_marker = self._report.with_suffix(".killed")
         self._warn = warn
         self._process: subprocess.Popen[bytes] | None = None
@@ -74,13 +77,14 @@ class Relay:
         with ExitStack() as stack:
             events = stack.enter_context(engine.open_events(engine_id))
             output = stack.enter_context(engine.attach(engine_id))
-            if previous is not None:
-                self.fill_gap(engine, engine_id, sandbox, previous)
+            earlier = RelayReport() if previous is None else self.fill_gap(engine, engine_id, sandbox, previous)
             files = [stack.enter_context(self._open_stream(sandbox, stream)) for stream in STREAMS]
-            report = stack.enter_context(self._report.open("wb"))
+            report = stack.enter_context(closed_after(os.open(self._report, os.O_RDWR | os.O_CREAT, 0o600)))
             fcntl.flock(report, fcntl.LOCK_EX)
+            loss = RelayReport(dropped_bytes=earlier.dropped_bytes, error=earlier.error)
+            relay_process.write_report(report, msgspec.json.encode(loss))
 
-            descriptors = [report.fileno(), output.fileno(), events.fileno(), *(file.fileno() for file in files)]
+            descriptors = [report, output.fileno(), events.fileno(), *(file.fileno() for file in files)]
             self._process = subprocess.Popen(
                 [sys.executable, "-I", "-S", relay_process.__file__, self._kill_marker, *map(str, descriptors)],
                 stdin=subprocess.DEVNULL,
@@ -96,18 +100,29 @@ class Relay:
         """Block while a relay runs, and return its report; an empty one if it has left none."""
         if self._process is not None:
             self._process.wait()
+        return self._read_report(fcntl.LOCK_SH)
+
+    def poll(self) -> RelayReport | None:
+        """Like `wait`, but return None while a relay runs."""
+        try:
+            return self._read_report(fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return None
+
+    def _read_report(self, lock: int) -> RelayReport:
         try:
             with self._report.open("rb") as report:
-                fcntl.flock(report, fcntl.LOCK_SH)
+                fcntl.flock(report, lock)
                 return msgspec.json.decode(report.read(), type=RelayReport)
         except (FileNotFoundError, msgspec.DecodeError):
             return RelayReport()
 
     def abort(self) -> None:
-        """End the relay of a container whose start has failed."""
+        """End the relay of a container whose start has failed, and remove its files."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
+        self.remove()
 
     def mark_killed(self) -> None:
         """Record that the agent itself ends the container, for the relay and for a restarted agent."""
@@ -120,12 +135,13 @@ class Relay:
 
     def remove(self) -> None:
         """Remove the relay's files."""
-        for path in (self._report, self._kill_marker):
+        for path in (self._report, self._kill_marker, self._report.with_suffix(STATE_SUFFIX)):
             with suppress(OSError):  # the next start tries again
                 path.unlink()
 
-    def fill_gap(self, engine: Engine, engine_id: str, sandbox: str, previous: RelayReport) -> None:
-        """Append what the engine has logged since the last relay. Raises EngineError."""
+    def fill_gap(self, engine: Engine, engine_id: str, sandbox: str, previous: RelayReport) -> RelayReport:
+        """Append what the engine has logged since the last relay. Returns `previous`, with an error if that output
+        could not be written. Raises EngineError."""
         until_s = time.time()
         for stream in STREAMS:
             try:
@@ -140,6 +156,8 @@ class Relay:
                         file.write(GAP_NOTE)
             except OSError as error:
                 self._warn(f"{stream}: {error.strerror}")
+                previous = msgspec.structs.replace(previous, error=str(error.strerror))
+        return previous
 
     def add_note(self, sandbox: str, text: str) -> None:
         """Append a line of ours to the task's standard error. Raises OSError."""

@@ -14,10 +14,13 @@ import os
 import select
 import sys
 import time
+from contextlib import suppress
 
 HEADER_BYTES = 8
 """Of a frame: the stream's number, three zeros, and the size. (Docker Engine API, ContainerAttach)"""
 READ_BYTES = 256 << 10
+REPORT_BYTES = 1_024
+"""A report is padded to this size and overwritten in place, so that it can still be written when the disk is full."""
 STOP_WAIT_S = 2.0
 """The event `stop` follows `die`, so the relay waits this long for it if the engine has sent a signal."""
 END_WAIT_S = 10.0
@@ -31,15 +34,22 @@ def _read(descriptor: int) -> bytes:
         return b""
 
 
+def write_report(file: int, report: bytes) -> None:
+    """Replace the JSON in the report's file. Raises OSError."""
+    os.pwrite(file, report.ljust(REPORT_BYTES), 0)
+
+
 class _Output:
     """Splits the engine's frames into the two files."""
 
-    def __init__(self, stdout: int, stderr: int) -> None:
+    def __init__(self, stdout: int, stderr: int, report_file: int) -> None:
         self._stdout = stdout
         self._stderr = stderr
         self._buffer = bytearray()
-        self.dropped_bytes = 0
-        self.error = ""
+        self._report_file = report_file
+        earlier = json.loads(os.pread(report_file, REPORT_BYTES, 0))
+        self.dropped_bytes: int = earlier["dropped_bytes"]
+        self.error: str = earlier["error"]
 
     def feed(self, data: bytes) -> None:
         self._buffer += data
@@ -58,6 +68,9 @@ class _Output:
         except OSError as error:
             self.dropped_bytes += len(data)
             self.error = str(error.strerror)
+            loss = {"dropped_bytes": self.dropped_bytes, "error": self.error}
+            with suppress(OSError):  # only in case that the relay is killed; the last report has the loss too
+                write_report(self._report_file, json.dumps(loss).encode())
 
 
 class Events:
@@ -120,7 +133,7 @@ def main() -> None:
     """Relay until the container or the engine ends. The arguments are those of `Relay.start`."""
     kill_marker, *descriptors = sys.argv[1:]
     report_file, output_socket, event_socket, stdout, stderr = map(int, descriptors)
-    output = _Output(stdout, stderr)
+    output = _Output(stdout, stderr, report_file)
     events = Events()
 
     _copy_output(output_socket, output, event_socket, events)
@@ -134,7 +147,7 @@ def main() -> None:
         "dropped_bytes": output.dropped_bytes,
         "error": output.error,
     }
-    os.write(report_file, json.dumps(report).encode())
+    write_report(report_file, json.dumps(report).encode())
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.isolation.docker.engine import Engine
-from mesos_actor.isolation.docker.relay import GAP_NOTE
+from mesos_actor.isolation.docker.relay import GAP_NOTE, RELAYS_DIRECTORY
 from mesos_actor.isolation.docker.spec import agent_key, create_parameters, engine_name
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerStarted, KillContainer
 from mesos_actor.protocol.messages.values import Command
@@ -159,6 +159,7 @@ def test_a_batch_outlasts_an_outage_of_the_engine_and_status_names_the_outage(ba
     assert bare.ok("run", "--", "echo", "other work") == "other work\n"
     agent.kill()
     agent.start()
+    assert bare.ok("run", "--", "echo", "after the restart") == "after the restart\n"
 
     dockerd.start()
     until(lambda: len(outputs()) == 2, "the second attempt")
@@ -176,3 +177,46 @@ def test_a_success_whose_output_did_not_fit_on_the_disk_is_lost(bench: EngineBen
     exited = bench.expect(ContainerExited, TASK)
     assert exited.exit_status is None
     assert "bytes of its output could not be written: No space left" in exited.text
+
+
+def kill_relay(bench: EngineBench) -> None:
+    (pid,) = subprocess.check_output(["pgrep", "-f", f"relay_process.py {bench.work_dir}/"]).split()
+    os.kill(int(pid), signal.SIGKILL)
+
+
+@pytest.mark.parametrize("then", ["the disk stays full", "the relay is replaced"])
+def test_output_that_a_full_work_directory_dropped_is_never_forgotten(tmp_path: Path, then: str) -> None:
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256k", "none", tmp_path], check=True)
+    with closing(EngineBench(tmp_path / "agent")) as bench:
+        bench.begin(f"echo ready; {gate('go')}; seq 100000; {gate('end')}")
+        bench.open_gate("go")
+        if then == "the relay is replaced":
+            (report,) = (bench.work_dir / RELAYS_DIRECTORY).glob("*.json")
+            bench.wait_for_file(report, "No space left")
+            subprocess.run(["mount", "-o", "remount,size=8m", tmp_path], check=True)
+            kill_relay(bench)
+            bench.until(lambda: bench.output("stderr") == GAP_NOTE, "a new relay")
+        bench.open_gate("end")
+
+        exited = bench.expect(ContainerExited, TASK)
+        assert exited.exit_status is None
+        assert "could not be written: No space left" in exited.text
+
+
+@pytest.mark.parametrize("has_died", [False, True])
+def test_an_agent_that_restarts_without_its_engine_knows_what_runs(
+    bench: EngineBench, dockerd: Dockerd, has_died: bool
+) -> None:
+    dockerd.start("--live-restore")
+    bench.restart_agent()  # so that it has not seen the engine away
+    pid = bench.begin(SAVES_ON_TERM)
+    bench.drop_agent()
+    dockerd.stop()
+    if has_died:
+        os.kill(pid, signal.SIGKILL)
+        until(lambda: not is_alive(pid), "the task's end")
+
+    assert bench.recover().running != has_died
+    dockerd.start("--live-restore")
+    bench.open_gate("go")
+    assert bench.expect(ContainerExited, TASK).exit_status == (None if has_died else 0)

@@ -15,6 +15,8 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.docker import container_thread
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
+from mesos_actor.isolation.docker.engine import EngineError, open_engine
+from mesos_actor.isolation.docker.saved_states import COMPLETE_MARKER, load_states
 from mesos_actor.isolation.mount_table import Mount
 from mesos_actor.isolation.pipeline.fetch import Downloads
 from mesos_actor.isolation.pipeline.helper_process import FetchError
@@ -383,6 +385,47 @@ def test_engine_that_is_away_fails_launches_and_is_asked_again(
     assert failed.reason == "host"
     engine.away = False
     assert [c.container_id for c in bench.expect(ContainersRecovered).containers] == [A]
+
+
+def test_a_recovery_needs_no_engine_and_leftovers_go_when_it_is_back(
+    bench: Any, make_launch: MakeLaunch, engine: PretendedEngine
+) -> None:
+    bench.send(make_launch(A, Command(("sleep", "1"))))
+    bench.expect(ContainerStarted, A)
+    labels = only(engine).parameters["Labels"] | {"mesos-actor.container": "never-started"}
+    leftover = engine.create("leftover", {"Labels": labels, "HostConfig": {}})
+    bench.send(make_launch(B, Command(("true",))))
+    bench.expect(ContainerExited, B)
+    engine.away = True
+    bench.restart_agent()
+    bench.send(RecoverContainers((A, B)))
+
+    running, finished = bench.expect(ContainersRecovered).containers
+    assert (running.running, finished.exit_status) == (True, 0)
+    engine.away = False
+    bench.until(lambda: leftover not in engine.containers, "the removal")
+    bench.send(KillContainer(A, 0))
+    assert bench.expect(ContainerExited, A).signal == 9
+
+
+@pytest.mark.parametrize("missing", [COMPLETE_MARKER, "*/*.state"])
+def test_saved_states_that_may_lack_a_container_are_not_used(bench: Any, make_launch: MakeLaunch, missing: str) -> None:
+    bench.send(make_launch(A, Command(("sleep", "1"))))
+    bench.expect(ContainerStarted, A)
+    assert load_states(bench.work_dir)
+    (path,) = bench.work_dir.glob(missing)
+    path.unlink()
+
+    assert load_states(bench.work_dir) is None
+
+
+@pytest.mark.parametrize(("host", "verify"), [("ssh://me@localhost", ""), ("tcp://localhost:2376", "1")])
+def test_tls_and_ssh_are_refused_by_name(monkeypatch: pytest.MonkeyPatch, host: str, verify: str) -> None:
+    monkeypatch.setenv("DOCKER_HOST", host)
+    monkeypatch.setenv("DOCKER_TLS_VERIFY", verify)
+
+    with pytest.raises(EngineError, match="TLS and ssh are not supported"):
+        open_engine()
 
 
 def test_container_that_somebody_else_removed_is_told_as_unknown(

@@ -293,7 +293,7 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         return self._engine.inspect(self._name).engine_id
 
     def _start(self, created: EngineState) -> EngineState:
-        self.relay.start(self._engine, created.engine_id, self.sandbox)
+        self.relay.start(self._engine, created, self.sandbox)
         try:
             with ignoring("away"):
                 self._engine.start(created.engine_id)
@@ -367,7 +367,7 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         with ignoring("missing"), closing(self.open_engine()) as engine:
             state = engine.inspect(engine_id)
             if not state.has_ended:
-                self.relay.start(engine, engine_id, self.sandbox, report)
+                self.relay.start(engine, state, self.sandbox, report)
                 return None
 
             exited = exits.unreported_exit(self.container_id, state, engine)

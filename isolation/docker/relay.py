@@ -11,6 +11,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import signal
 import stat
 import subprocess
 import sys
@@ -27,6 +28,7 @@ from ..inside import closed_after
 from ..output.files import STREAMS, open_sandbox
 from . import relay_process
 from .engine import Engine, ignoring
+from .spec import EngineState
 
 RELAYS_DIRECTORY = "docker_relays"
 REPORT_SUFFIX = ".json"
@@ -72,8 +74,9 @@ class Relay:
         self._warn = warn
         self._process: subprocess.Popen[bytes] | None = None
 
-    def start(self, engine: Engine, engine_id: str, sandbox: str, previous: RelayReport | None = None) -> None:
+    def start(self, engine: Engine, state: EngineState, sandbox: str, previous: RelayReport | None = None) -> None:
         """Start a relay. `previous`: the last report, if the container runs already. Raises EngineError, OSError."""
+        engine_id = state.engine_id
         with ExitStack() as stack:
             events = stack.enter_context(engine.open_events(engine_id))
             output = stack.enter_context(engine.attach(engine_id))
@@ -85,8 +88,9 @@ class Relay:
             relay_process.write_report(report, msgspec.json.encode(loss))
 
             descriptors = [report, output.fileno(), events.fileno(), *(file.fileno() for file in files)]
+            arguments = [str(self._kill_marker), _stop_signal_number(state), *map(str, descriptors)]
             self._process = subprocess.Popen(
-                [sys.executable, "-I", "-S", relay_process.__file__, self._kill_marker, *map(str, descriptors)],
+                [sys.executable, "-I", "-S", relay_process.__file__, *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
@@ -180,6 +184,15 @@ class Relay:
                 raise
         self._warn(f"{stream}: it is not a file any more")
         return Path(os.devnull).open("r+b")
+
+
+def _stop_signal_number(state: EngineState) -> str:
+    """The container's stop signal as the engine's events show it; empty if its name is not known here."""
+    name = (state.stop_signal or "TERM").upper().removeprefix("SIG")
+    if name.isdecimal():
+        return str(int(name))
+    known = signal.Signals.__members__.get(f"SIG{name}")
+    return "" if known is None else str(known.value)
 
 
 def _count_known_entries(file: BinaryIO, entries: Sequence[bytes]) -> int:

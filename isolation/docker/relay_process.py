@@ -21,8 +21,11 @@ HEADER_BYTES = 8
 READ_BYTES = 256 << 10
 REPORT_BYTES = 1_024
 """A report is padded to this size and overwritten in place, so that it can still be written when the disk is full."""
-STOP_WAIT_S = 2.0
-"""The event `stop` follows `die`, so the relay waits this long for it if the engine has sent a signal."""
+STOP_WAIT_S = 60.0
+"""How long the relay waits after `die` for the event `stop`, if the engine has sent the container's stop signal. An
+engine that stops many containers at once sends that event seconds late."""
+DESTROY_WAIT_S = 2.0
+"""The same for the event `destroy`, after any other signal."""
 END_WAIT_S = 10.0
 """How long the end of the output may follow the event `die` in silence, or the other way round."""
 
@@ -79,6 +82,7 @@ class Events:
     def __init__(self) -> None:
         self._partial_line = b""
         self.actions: set[str] = set()
+        self.signals: set[str] = set()
         self.exit_code: int | None = None
 
     def feed(self, data: bytes) -> None:
@@ -87,6 +91,8 @@ class Events:
         for line in lines:
             event = json.loads(line)
             self.actions.add(event["Action"])
+            if event["Action"] == "kill":
+                self.signals.add(event["Actor"]["Attributes"].get("signal", ""))
             exit_code = event["Actor"]["Attributes"].get("exitCode")
             if event["Action"] == "die" and exit_code is not None:
                 self.exit_code = int(exit_code)
@@ -105,13 +111,16 @@ def _copy_output(output_socket: int, output: _Output, event_socket: int, events:
                 del receivers[descriptor]
 
 
-def _read_last_events(event_socket: int, events: Events, kill_marker: str) -> None:
+def _read_last_events(event_socket: int, events: Events, kill_marker: str, stop_signal: str) -> None:
     while not events.actions & {"stop", "destroy"}:
         has_died = "die" in events.actions
         may_be_stopped = "kill" in events.actions and not os.access(kill_marker, os.F_OK)
         if has_died and not may_be_stopped:
             return
-        if not _wait_readable([event_socket], STOP_WAIT_S if has_died else END_WAIT_S):
+
+        may_have_stop_signal = not stop_signal or stop_signal in events.signals
+        after_death_s = STOP_WAIT_S if may_have_stop_signal else DESTROY_WAIT_S
+        if not _wait_readable([event_socket], after_death_s if has_died else END_WAIT_S):
             return
 
         data = _read(event_socket)
@@ -131,14 +140,14 @@ def _wait_readable(descriptors: list[int], timeout_s: float | None) -> list[int]
 
 def main() -> None:
     """Relay until the container or the engine ends. The arguments are those of `Relay.start`."""
-    kill_marker, *descriptors = sys.argv[1:]
+    kill_marker, stop_signal, *descriptors = sys.argv[1:]
     report_file, output_socket, event_socket, stdout, stderr = map(int, descriptors)
     output = _Output(stdout, stderr, report_file)
     events = Events()
 
     _copy_output(output_socket, output, event_socket, events)
     detached_s = time.time()
-    _read_last_events(event_socket, events, kill_marker)
+    _read_last_events(event_socket, events, kill_marker, stop_signal)
 
     report = {
         "actions": sorted(events.actions),

@@ -57,6 +57,11 @@ class RelayReport(msgspec.Struct, frozen=True):
     """Why output could not be written, by this relay or before it. At least `dropped_bytes` are missing then."""
 
 
+def report_path(work_dir: Path, name: str) -> Path:
+    """The report's file for the container with `name` in the engine. Its other files differ only in the suffix."""
+    return work_dir / RELAYS_DIRECTORY / f"{name}{REPORT_SUFFIX}"
+
+
 def remove_other_reports(work_dir: Path, names: Collection[str]) -> None:
     """Remove the files of all relays but those of the containers with these names in the engine."""
     for path in (work_dir / RELAYS_DIRECTORY).glob("*"):
@@ -69,7 +74,7 @@ class Relay:
     """The relay of the container with `name` in the engine. `warn` is told why output is not kept."""
 
     def __init__(self, work_dir: Path, name: str, warn: Callable[[str], None]) -> None:
-        self._report = work_dir / RELAYS_DIRECTORY / f"{name}{REPORT_SUFFIX}"
+        self._report = report_path(work_dir, name)
         self._kill_marker = self._report.with_suffix(".killed")
         self._warn = warn
         self._process: subprocess.Popen[bytes] | None = None

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from .processes import is_in_container, runs_in_container
-from .relay import RELAYS_DIRECTORY, REPORT_SUFFIX, STATE_SUFFIX
+from .relay import RELAYS_DIRECTORY, REPORT_SUFFIX, STATE_SUFFIX, report_path
 from .spec import EngineState
 
 COMPLETE_MARKER = "docker_states_saved"
@@ -33,7 +33,7 @@ class SavedState(msgspec.Struct, frozen=True):
 
 
 def _path_of(work_dir: Path, name: str) -> Path:
-    return work_dir / RELAYS_DIRECTORY / f"{name}{STATE_SUFFIX}"
+    return report_path(work_dir, name).with_suffix(STATE_SUFFIX)
 
 
 def save_state(work_dir: Path, name: str, state: EngineState) -> None:

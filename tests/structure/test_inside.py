@@ -121,7 +121,7 @@ JOINS = {
     "docker/container_thread._image": "an image's reference, no path",
     "docker/processes.is_in_container": "a process's number",
     "docker/engine.attach": "a URL with the engine's own id, no path",
-    "docker/relay.__init__": "the name that spec.engine_name made",
+    "docker/relay.report_path": "the name that spec.engine_name made",
     "inside._opened_up": "a number in /proc",
     "host_paths/rights._real_path": "a number in /proc",
     "host_paths/rights.read_if_regular": "a number in /proc",

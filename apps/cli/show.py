@@ -287,7 +287,7 @@ def why(
     if as_json:
         print_rows(rows, (), as_json=True, empty="")
         return
-    from .views.why_view import print_answer, print_fetches
+    from .views.why_view import print_answer
 
     first = rows[0]
     report = _report_of_failures(cluster, first) if first["kind"] == "framework" else None
@@ -309,8 +309,7 @@ def why(
     staging: Sequence[TaskRow] = ()
     if first["kind"] == "framework" and first.get("tasks"):
         staging = cluster.query("tasks", {"framework_id": first["framework_id"], "state": "STAGING"})
-    print_fetches(staging)
-    print_answer(rows, problems, names, in_full)
+    print_answer(rows, problems, names, in_full, staging)
     _print_quiet_tasks(cluster, rows)
     if report:
         print("", report, sep="\n")

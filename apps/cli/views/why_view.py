@@ -32,9 +32,17 @@ MAX_TEXTS = 3
 
 
 def print_answer(
-    rows: Sequence[Explanation], problems: Sequence[JsonObject], names: Mapping[str, str], in_full: bool
+    rows: Sequence[Explanation],
+    problems: Sequence[JsonObject],
+    names: Mapping[str, str],
+    in_full: bool,
+    staging: Sequence[TaskRow] = (),
 ) -> None:
-    """Print the subject's problems, and then the rows of the query `why`. `names` are the frameworks' by id."""
+    """Print the subject's problems, and then the rows of the query `why`. `names` are the frameworks' by id.
+    `staging` are the job's tasks in that state."""
+    fetching = [task for task in staging if task["message"]]
+    _print_fetches(fetching)
+
     style = Style.of(sys.stdout)
     first = rows[0]
     for problem in problems:
@@ -48,7 +56,7 @@ def print_answer(
         quota = first.get("limit") or quota
 
     for row in rows:
-        for text in _sentences(row, is_content, quota):
+        for text in _sentences(row, is_content, quota, len(fetching)):
             indent = " " * (len(text) - len(text.lstrip(" ")))
             print(indent + f"\n{indent}  ".join(style.wrap(printable(text.strip()), len(indent) + 2)))
     if first["kind"] == "framework" and first["state"] != "removed" and not is_content:
@@ -61,14 +69,14 @@ def print_answer(
         print("recent events:", *event_texts(recent, style, names, sums_up=not in_full), sep="\n")
 
 
-def print_fetches(staging: Sequence[TaskRow]) -> None:
+def _print_fetches(fetching: Sequence[TaskRow]) -> None:
     """Print how far the images and files have come for which these tasks wait."""
-    counts = Counter((task["hostname"], task["message"]) for task in staging if task["message"])
+    counts = Counter((task["hostname"], task["message"]) for task in fetching)
     for (host, progress), count in counts.most_common(MAX_TEXTS):
         tasks = "1 task has" if count == 1 else f"{count:,} tasks have"
         print(printable(f"{tasks} not started yet, because {host} is {progress}."))
     if len(counts) > MAX_TEXTS:
-        print(f"Further tasks wait likewise; see: mesos-actor show {id_number(staging[0]['framework_id'])}")
+        print(f"Further tasks wait likewise; see: mesos-actor show {id_number(fetching[0]['framework_id'])}")
 
 
 def waiting_reason(rows: Sequence[Explanation]) -> str:
@@ -120,7 +128,7 @@ def _lack(row: HostRefusal) -> tuple[float, ...]:
     return (not row.get("holders"), len(missing), *(missing[name] for name in sorted(missing)))
 
 
-def _progress(framework: JobRow, is_content: bool) -> Iterator[str]:
+def _progress(framework: JobRow, is_content: bool, fetching: int) -> Iterator[str]:
     """Say how far a job is, and why a batch that asks for nothing has instances left."""
     is_held_by_restore = framework.get("paused") == HELD_BY_RESTORE
     if is_held_by_restore:
@@ -131,9 +139,13 @@ def _progress(framework: JobRow, is_content: bool) -> Iterator[str]:
         return
     counts = framework["progress"]
     left = ends_in(framework)
-    yield f"Progress: {text}, {counts['running']} running." + (
-        f" At this speed the job ends in {left}." if left else ""
-    )
+    running = counts["running"]
+    if framework.get("job", {}).get("kind") == "batch":  # it counts all that it has launched
+        running = max(0, running - fetching)
+    text += f", {running} running"
+    if fetching:
+        text += f", {fetching} starting"
+    yield f"Progress: {text}." + (f" At this speed the job ends in {left}." if left else "")
     waiting = count_waiting(counts)
     if is_held_by_restore:
         return
@@ -145,12 +157,12 @@ def _progress(framework: JobRow, is_content: bool) -> Iterator[str]:
         yield f"Not started: {waiting}. The cause is the batch's own max_running or after, or the delay of a retry."
 
 
-def _job_sentences(job: ExplainedJob, is_content: bool, quota: str) -> Iterator[str]:
+def _job_sentences(job: ExplainedJob, is_content: bool, quota: str, fetching: int) -> Iterator[str]:
     text = "It asks for no resources now" if is_content and "mesos-actor/kind" in job["labels"] else job["text"]
     yield f"job {job['name']} ({job['number']}): {text[:1].lower()}{text[1:]}."
     if "queue" in job:
         yield f"The job has {queue_text(job['queue'], time.time())}."
-    yield from _progress(job, is_content)
+    yield from _progress(job, is_content, fetching)
     if hosts := job.get("kept_on"):
         yield f"Room is kept for the service's copies that are down, being updated or moving, on {_name_hosts(hosts)}."
     if unexplained := job.get("unexplained_hosts"):
@@ -161,10 +173,10 @@ def _job_sentences(job: ExplainedJob, is_content: bool, quota: str) -> Iterator[
         yield away
 
 
-def _sentences(row: Explanation, is_content: bool, quota: str) -> Iterator[str]:
+def _sentences(row: Explanation, is_content: bool, quota: str, fetching: int) -> Iterator[str]:
     match row["kind"]:
         case "framework":
-            yield from _job_sentences(row, is_content, quota)
+            yield from _job_sentences(row, is_content, quota, fetching)
         case "task":
             job = f"{row['framework_name']} ({id_number(row['framework_id'])})"
             yield f"task {row['task_id']} of {job} is {row['state'].lower()} on {row['hostname'] or '-'}:"

@@ -68,3 +68,16 @@ def test_why_gives_each_reason_once_with_the_closest_of_its_hosts(capsys: pytest
         "On far0, far1, far2 and 27 more (constraint): no",
     ]
     assert len(capsys.readouterr().out.splitlines()) == len(rows) + 1
+
+
+def test_why_does_not_count_tasks_that_wait_for_their_image_as_running(capsys: pytest.CaptureFixture[str]) -> None:
+    job: Any = {"kind": "framework", "number": 1, "name": "train", "state": "active", "text": "It runs"}
+    job["job"] = {"kind": "batch"}
+    job["progress"] = {"wanted": 3, "running": 3, "ready": 0, "done": 0, "failed": 0, "skipped": 0}
+    pulling: Any = {"hostname": "h1", "message": "pulling the image ml: 1.0 MiB"}
+
+    print_answer([job], (), {}, in_full=False, staging=[pulling, pulling])
+
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[0] == "2 tasks have not started yet, because h1 is pulling the image ml: 1.0 MiB."
+    assert "Progress: 0/3 finished, 1 running, 2 starting." in lines

@@ -16,7 +16,8 @@ import ipaddress
 import math
 import re
 import time
-from collections.abc import Callable, Mapping
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -101,6 +102,7 @@ class RegistryOptions(msgspec.Struct, frozen=True):
     connect: Connect | None = None
     """Opens the connections from a team's network, whose rules then replace the two above."""
     connect_timeout_s: float = CONNECT_TIMEOUT_S
+    read_timeout_s: float = READ_TIMEOUT_S
 
 
 class _Token(msgspec.Struct, frozen=True):
@@ -151,9 +153,9 @@ class RegistrySource:
         if not self._plain:
             return
         self.check()
-        self._use_scheme("https")  # an earlier attempt may have taken an outage for a lack of TLS
         try:
             self._opener.open(f"https://{self._host}/v2/", {}, follows_redirects=False).close()
+            self._use_scheme("https")  # an earlier attempt may have taken an outage for a lack of TLS
             self._plain = False
         except (urllib3.exceptions.HTTPError, ProxyRefusal):  # many proxies tunnel only to port 443
             self._use_scheme("http")
@@ -164,20 +166,24 @@ class RegistrySource:
         self._base = urlsplit(self._base)._replace(scheme=scheme).geturl()
 
     def _ask(self, question: Callable[[RegistrySource], T]) -> T:
-        """Return the mirror's answer or, without one, the registry's. Whoever answers also gives the layers."""
-        mirror_error = ""
+        """Return the mirror's answer or, without one, the registry's."""
+        mirror_error: ImageError | SourceAway | None = None
         if self._mirror is not None:
             self._uses_mirror = True
             try:
                 return question(self._mirror)
             except (ImageError, SourceAway) as error:
-                mirror_error = f"; its mirror: {error}"
+                mirror_error = error
 
         self._uses_mirror = False
         try:
             return question(self)
         except (ImageError, SourceAway) as error:
-            error.args = (f"{error}{mirror_error}",)
+            if mirror_error is not None:
+                error.args = (f"{error}; its mirror: {mirror_error}",)
+            # Where only the mirror may be reached, the registry's error says nothing about the image.
+            if isinstance(mirror_error, SourceAway) and not isinstance(error, ImageDenied | SourceAway):
+                raise SourceAway(str(error).removeprefix(f"{self._what}: "), mirror_error.retry_after_s) from None
             raise
 
     def resolve(self) -> Resolved:
@@ -239,9 +245,14 @@ class RegistrySource:
         return verified(data, descriptor.digest, f"{self._what}: configuration")
 
     def open(self, layer: LayerBlob) -> contextlib.AbstractContextManager[ByteSource]:
-        if self._mirror is not None and self._uses_mirror:
-            return self._mirror.open(layer)
-        return contextlib.closing(_BlobStream(self, f"{self._base}/blobs/{layer.digest}"))
+        servers = [self._mirror, self] if self._mirror is not None and self._uses_mirror else [self]
+        return contextlib.closing(_BlobStream(servers, layer.digest))
+
+    def get_blob(self, digest: str, offset_bytes: int) -> urllib3.BaseHTTPResponse:
+        """Like `get`, for a blob from this offset on. With the status 200, the server sends the whole blob."""
+        if self._uses_mirror:  # so `resolve` has not asked this server
+            self._choose_scheme()
+        return self.get(f"{self._base}/blobs/{digest}", {"Range": f"bytes={offset_bytes}-"} if offset_bytes else {})
 
     def _body(self, answer: urllib3.BaseHTTPResponse, max_bytes: int) -> bytes:
         """Read a whole response body of at most `max_bytes`. Raises ImageError."""
@@ -373,11 +384,14 @@ def look_up_image(image: str, options: RegistryOptions, login: Login | None, kno
 
 
 class _BlobStream:
-    """A layer download. After SourceAway, the next `read` resumes it. The digest is verified at the end."""
+    """A layer download. After SourceAway, the next `read` resumes it. The digest is verified at the end.
 
-    def __init__(self, registry: RegistrySource, url: str) -> None:
-        self._registry = registry
-        self._url = url
+    When one of `servers` fails, the next one goes on at the same byte.
+    """
+
+    def __init__(self, servers: Sequence[RegistrySource], digest: str) -> None:
+        self._servers = deque(servers)
+        self._digest = digest
         self._answer: urllib3.BaseHTTPResponse | None = None
         self._offset = 0
 
@@ -387,18 +401,30 @@ class _BlobStream:
             self._answer = None
 
     def read(self, size: int, /) -> bytes:
+        errors: list[ImageError | SourceAway] = []
+        while len(errors) < len(self._servers):
+            try:
+                return self._read_from(self._servers[0], size)
+            except (ImageError, SourceAway) as error:
+                errors.append(error)
+                self._servers.rotate(-1)
+
+        most_hopeful = next((error for error in errors if isinstance(error, SourceAway)), errors[-1])
+        most_hopeful.args = ("; ".join(map(str, errors)),)
+        raise most_hopeful
+
+    def _read_from(self, server: RegistrySource, size: int) -> bytes:
         try:
-            answer = self._answer or self._begin()
+            answer = self._answer or self._begin(server)
             data = answer.read(size, decode_content=False)
         except urllib3.exceptions.HTTPError as error:
             self.close()
-            raise self._registry.broken(error) from None
+            raise server.broken(error) from None
         self._offset += len(data)
         return data
 
-    def _begin(self) -> urllib3.BaseHTTPResponse:
-        headers = {"Range": f"bytes={self._offset}-"} if self._offset else {}
-        answer = self._answer = self._registry.get(self._url, headers)
+    def _begin(self, server: RegistrySource) -> urllib3.BaseHTTPResponse:
+        answer = self._answer = server.get_blob(self._digest, self._offset)
         if self._offset and answer.status == 200:  # no range support: skip the bytes already read
             left = self._offset
             while left and (data := answer.read(min(left, 1 << 20), decode_content=False)):
@@ -414,7 +440,7 @@ def _make_opener(options: RegistryOptions, check_peer: CheckPeer) -> UrlOpener:
     except OSError as error:
         raise from_os_error(f"the agent's --registry-ca {options.ca_file}", error) from None
 
-    timeout = urllib3.Timeout(connect=options.connect_timeout_s, read=READ_TIMEOUT_S)
+    timeout = urllib3.Timeout(connect=options.connect_timeout_s, read=options.read_timeout_s)
     return UrlOpener(timeout, tls, options.connect, check_peer if options.closed_subnet else None)
 
 
@@ -426,4 +452,6 @@ def _find_mirror(reference: ImageReference, options: RegistryOptions) -> Registr
 
     host, _, repository = f"{mirror}/{reference.repository}".partition("/")
     mirrored = replace(reference, registry=host, repository=repository)
-    return RegistrySource(mirrored, replace(options, mirrors={}))
+    # A silent mirror must leave the registry some of a lookup's time.
+    read_timeout_s = min(options.read_timeout_s, options.timeout_s / 2)
+    return RegistrySource(mirrored, replace(options, mirrors={}, read_timeout_s=read_timeout_s))

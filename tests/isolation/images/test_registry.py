@@ -25,7 +25,7 @@ from mesos_actor.isolation.pipeline import fetch_context
 from mesos_actor.protocol.messages.values import ContainerSpec
 from mesos_actor.protocol.validation.image_reference import parse_image_reference
 from tests.isolation.images.fake_registry import LAYER, Registry
-from tests.isolation.images.image_files import docker_archive, sha
+from tests.isolation.images.image_files import archive, blobs_of, docker_archive, member, sha
 
 pytestmark = pytest.mark.zmq
 """It opens real sockets on loopback, as that mark says."""
@@ -417,6 +417,53 @@ def test_the_registry_gives_what_its_mirror_cannot(pull: Pull, registry: Registr
     assert pull(mirrors=mirrors).layers == (sha(LAYER),)
     with pytest.raises(ImageError, match=r"answers 404.*; its mirror: "):
         pull(":none", mirrors=mirrors)
+
+
+@pytest.mark.parametrize("status", [404, 503])
+def test_the_registry_completes_a_layer_that_its_mirror_breaks_off(pull: Pull, registry: Registry, status: int) -> None:
+    layer = archive(member("file", bytes(range(256)) * 4_000))
+    registry.tags["v1"], registry.blobs = blobs_of([layer], packed=False)
+    ranges: list[str] = []
+
+    def break_off(handler: Any, path: str) -> bool:
+        if sha(layer) not in path:
+            return False
+        if "Range" in handler.headers:
+            handler.tell(status)
+        else:
+            handler.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(layer) + layer[:600_000])
+            handler.close_connection = True
+        return True
+
+    def note_range(handler: Any, _path: str) -> bool:
+        ranges.append(handler.headers.get("Range", ""))
+        return False
+
+    registry.fault = note_range
+    with closing(Registry()) as mirror:
+        mirror.tags = registry.tags
+        mirror.blobs = registry.blobs
+        mirror.fault = break_off
+        assert pull(stall_timeout_s=0, mirrors={registry.host: mirror.host}).layers == (sha(layer),)
+    assert [wanted.startswith("bytes=") for wanted in ranges] == [True]
+
+
+@pytest.mark.parametrize("part", ["manifests", sha(LAYER)])
+def test_a_mirror_is_waited_for_where_the_registry_is_blocked(pull: Pull, registry: Registry, part: str) -> None:
+    registry.fault = lambda handler, _path: not handler.tell(451)
+    statuses = [503, 503]
+    with closing(Registry()) as mirror:
+        mirror.fault = lambda handler, path: bool(part in path and statuses and not handler.tell(statuses.pop()))
+        assert pull(mirrors={registry.host: mirror.host}).layers == (sha(LAYER),)
+    assert not statuses
+
+
+@pytest.mark.slow
+def test_a_silent_mirror_leaves_a_lookup_time_for_the_registry(registry: Registry) -> None:
+    with closing(Registry()) as mirror:
+        mirror.fault = lambda _handler, _path: True
+        options = RegistryOptions(mirrors={registry.host: mirror.host})
+        assert look_up_image(f"{registry.host}/team/app:v1", options, None).digest == sha(registry.tags["v1"])
 
 
 @pytest.mark.parametrize("platforms", [["amd64"], ["amd64", "arm64"]])

@@ -39,7 +39,7 @@ from ..outlet import Outlet
 from ..portable_calls import memfd_create
 from .fetch_context import current_context
 from .fetch_target import ArchiveOrder, FetchTarget, is_archive, is_zip, relative_parts, unpack_in_helper
-from .helper_process import FetchError, run_in_helper
+from .helper_process import FetchError, SourceAway, run_in_helper
 
 MAX_ENTRIES = 128
 """Limit on cached files; each holds a descriptor."""
@@ -186,8 +186,11 @@ def _attempt_download(order: object, file: IO[bytes], cancelled: threading.Event
 
     try:
         run_in_helper(_PROGRAM, order, file, "/", cancelled, is_file=True, has_advanced=has_advanced)
-    finally:
+    except SourceAway:
         has_advanced()
+        file.truncate(0)  # the next attempt begins again, and many launches may wait for theirs
+        raise
+    has_advanced()
 
 
 def reopened(descriptor: int) -> BufferedReader:

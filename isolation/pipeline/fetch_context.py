@@ -34,28 +34,35 @@ class FetchContext:
         self.cancelled = threading.Event()
         self.progress: Progress | None = None
         """That of the fetch that runs."""
-        self._turns: threading.Semaphore | None = None
+        self._turns: tuple[threading.Semaphore, ...] = ()
 
     @contextlib.contextmanager
-    def taking_turn(self, turns: threading.Semaphore) -> Generator[None]:
-        """Hold one of `turns` within the block, except while `standing_aside`."""
-        with turns:
-            self._turns = turns
-            try:
-                yield
-            finally:
-                self._turns = None
+    def taking_turn(self, turns: tuple[threading.Semaphore, ...]) -> Generator[None]:
+        """Acquire each of `turns` in order, and hold them within the block, except while `standing_aside`."""
+        self._turns = turns
+        self._acquire_turns()
+        try:
+            yield
+        finally:
+            self._release_turns()
+            self._turns = ()
 
     @contextlib.contextmanager
     def standing_aside(self) -> Generator[None]:
         """Let another launch have the turn while the block only waits."""
-        if self._turns is not None:
-            self._turns.release()
+        self._release_turns()
         try:
             yield
         finally:
-            if self._turns is not None:
-                self._turns.acquire()
+            self._acquire_turns()
+
+    def _acquire_turns(self) -> None:
+        for turn in self._turns:
+            turn.acquire()
+
+    def _release_turns(self) -> None:
+        for turn in self._turns:
+            turn.release()
 
     @contextlib.contextmanager
     def entered(self) -> Generator[None]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import threading
 from collections.abc import Iterator
 from contextlib import closing
@@ -89,6 +90,19 @@ def test_an_outage_is_shown_holds_up_nobody_else_and_fails_no_task(
     registry.status = 0
     assert {host.output(name) for name in sweep} == {"ran"}
     assert registry.count(registry.digests["small"]) == 1
+
+
+def test_a_silent_server_is_shown_to_all_its_jobs_and_holds_up_no_other_download(
+    host: Host, registry: BusyRegistry
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        command = Command(("true",), uris=(Uri(f"http://127.0.0.1:{silent.getsockname()[1]}/data"),))
+        waiting = [host.launch(command, job=f"job{number}") for number in range(2 * SWEEP)]
+        for name in waiting:
+            host.await_cause(name, "downloading")
+
+        assert host.output(host.launch(registry.command("small", "download"))) == "ran"
+        host.cancel(*waiting)
 
 
 def test_all_waiters_get_the_failure_of_their_one_pull(host: Host, registry: BusyRegistry) -> None:

@@ -6,6 +6,7 @@ Source: Go's `httpproxy` package, through which Docker reads `http_proxy`, `http
 from __future__ import annotations
 
 import base64
+import contextlib
 import http.client
 import io
 import ipaddress
@@ -13,11 +14,13 @@ import re
 import socket
 import ssl
 import string
+import threading
 import urllib.request
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import NamedTuple, cast
 from urllib.parse import quote, unquote_to_bytes, urljoin
+from weakref import WeakSet
 
 import urllib3
 from urllib3.connection import HTTPConnection, HTTPSConnection
@@ -168,9 +171,40 @@ class _Response(http.client.HTTPResponse):
                 self.fp = file
 
 
-def _connection_class(connect: Connect | None, check_peer: CheckPeer | None) -> type[HTTPConnection]:
+class _Sockets:
+    """The sockets from which an opener's threads may be reading. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._used: WeakSet[socket.socket] = WeakSet()
+        self._is_aborted = False
+
+    def check(self) -> None:
+        if self._is_aborted:
+            raise UrlError("cancelled")
+
+    def add(self, used: socket.socket) -> None:
+        with self._lock:
+            self.check()
+            self._used.add(used)
+
+    def abort(self) -> None:
+        with self._lock:
+            self._is_aborted = True
+            for used in self._used:
+                with contextlib.suppress(OSError):  # it is closed already
+                    # SSLSocket's own method would drop the TLS state under the reading thread.
+                    socket.socket.shutdown(used, socket.SHUT_RDWR)
+
+
+def _connection_class(connect: Connect | None, check_peer: CheckPeer | None, sockets: _Sockets) -> type[HTTPConnection]:
+    class Response(_Response):
+        def __init__(self, sock: socket.socket, debuglevel: int = 0, method: str | None = None) -> None:
+            super().__init__(sock, debuglevel, method)
+            sockets.add(getattr(sock, "socket", sock))  # TLS within a proxy's TLS has a wrapper around the socket
+
     class Connection(HTTPConnection):
-        response_class = _Response
+        response_class = Response
 
         def _new_conn(self) -> socket.socket:
             if connect is not None:
@@ -215,6 +249,11 @@ class UrlOpener:
         self._connect = connect
         self._check_peer = check_peer
         self._pools: dict[tuple[str, Proxy | None], urllib3.PoolManager] = {}
+        self._sockets = _Sockets()
+
+    def abort(self) -> None:
+        """End every thread's wait for an answer or its body, and refuse further requests. Does not block."""
+        self._sockets.abort()
 
     def close(self) -> None:
         """Close the idle connections."""
@@ -244,6 +283,7 @@ class UrlOpener:
         raise UrlError(f"the server redirects more than {MAX_REDIRECTS} times")
 
     def _request(self, url: str, headers: Mapping[str, str], method: str) -> urllib3.BaseHTTPResponse:
+        self._sockets.check()
         origin = origin_of(url)
         proxy = find_proxy(origin)
         pool = self._pools.get((origin.scheme, proxy))
@@ -293,7 +333,7 @@ class UrlOpener:
                 proxy_ssl_context=self._tls,
             )
 
-        plain = _connection_class(self._connect, None if proxy else self._check_peer)
+        plain = _connection_class(self._connect, None if proxy else self._check_peer, self._sockets)
         with_tls = type("Tls", cast("tuple[type, ...]", (plain, HTTPSConnection)), {})
         pool.pool_classes_by_scheme = {
             "http": type("Pool", (urllib3.HTTPConnectionPool,), {"ConnectionCls": plain}),

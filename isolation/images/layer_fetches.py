@@ -104,7 +104,7 @@ class LayerFetches:
                     future.result()
         finally:
             if unfinished:
-                current_context().cancelled.set()
+                current_context().cancel()
             pool.shutdown(cancel_futures=True)
             self._release(*self._claimed)
 

@@ -138,6 +138,7 @@ class RegistrySource:
         self._authorization = ""
         self._deadline_s = time.monotonic() + self._options.timeout_s
         self._opener = _make_opener(self._options, self._check_peer)
+        current_context().on_cancel(self._opener.abort)
         self._mirror = _find_mirror(reference, self._options)
         self._uses_mirror = False
 
@@ -372,7 +373,9 @@ class RegistrySource:
 def look_up_image(image: str, options: RegistryOptions, login: Login | None, known_digest: str = "") -> ImageSummary:
     """Ask the registry once for the digest of the image's tag or, if the image names its digest, for its VOLUME paths.
     `known_digest` is as in `RegistrySource.digest`. Raises ImageError, InvalidInput."""
-    options = replace(options, timeout_s=LOOKUP_TIMEOUT_S, connect_timeout_s=LOOKUP_CONNECT_TIMEOUT_S)
+    options = replace(
+        options, timeout_s=LOOKUP_TIMEOUT_S, connect_timeout_s=LOOKUP_CONNECT_TIMEOUT_S, read_timeout_s=LOOKUP_TIMEOUT_S
+    )
     reference = parse_image_reference(image)
     with contextlib.closing(RegistrySource(reference, options, login)) as source:
         try:

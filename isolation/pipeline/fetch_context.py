@@ -35,6 +35,17 @@ class FetchContext:
         self.progress: Progress | None = None
         """That of the fetch that runs."""
         self._turns: tuple[threading.Semaphore, ...] = ()
+        self._aborts: list[Callable[[], None]] = []
+
+    def on_cancel(self, abort: Callable[[], None]) -> None:
+        """Have `cancel` call `abort`, which ends a wait that cannot watch `cancelled`."""
+        self._aborts.append(abort)
+
+    def cancel(self) -> None:
+        """End the fetch, even if its server is silent. Any thread may call this."""
+        self.cancelled.set()
+        for abort in self._aborts:
+            abort()
 
     @contextlib.contextmanager
     def taking_turn(self, turns: tuple[threading.Semaphore, ...]) -> Generator[None]:

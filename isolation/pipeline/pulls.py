@@ -87,7 +87,7 @@ class Pulls:
     def close(self) -> None:
         self._threads.close()
         for pull in self._running.values():
-            pull.context.cancelled.set()
+            pull.context.cancel()
 
     def wait(self, launch: LaunchContainer, then: Then) -> None:
         """Call `then` once: with None when the launch's image is on the host, or else with the error."""
@@ -148,7 +148,7 @@ class Pulls:
     def _cancel_if_unwanted(self, pull: _Pull, departures: int) -> None:
         if not pull.waiters and pull.departures == departures and self._running.get(pull.key) is pull:
             del self._running[pull.key]
-            pull.context.cancelled.set()
+            pull.context.cancel()
             self._outlet.log("pull_cancelled", image=pull.key.image)
 
     def _work(self, pull: _Pull, launch: LaunchContainer) -> IsolatorError | None:

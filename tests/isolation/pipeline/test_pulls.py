@@ -8,6 +8,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -119,6 +120,22 @@ def test_a_pull_ends_after_its_last_waiter(host: Host, registry: BusyRegistry) -
     name = host.launch(registry.command("large"))
     host.await_cause(name, "answers 503")
     assert is_pulling()
+
+    host.cancel(name)
+    host.until(lambda: not is_pulling(), lambda: "the end of the pull")
+
+
+@pytest.mark.parametrize("sent", [b"", b"HTTP/1.0 200 OK\r\nContent-Length: 9\r\n\r\nhalf"], ids=["head", "body"])
+def test_a_cancelled_pull_does_not_wait_for_a_silent_registry(host: Host, registry: BusyRegistry, sent: bytes) -> None:
+    def fall_silent(handler: Any, path: str) -> bool:
+        if registry.digests["large"] not in path:
+            return False
+        handler.wfile.write(sent)
+        return True
+
+    registry.fault = fall_silent
+    name = host.launch(registry.command("large"))
+    host.until(lambda: registry.count(registry.digests["large"]) > 0, lambda: "the request for the layer")
 
     host.cancel(name)
     host.until(lambda: not is_pulling(), lambda: "the end of the pull")

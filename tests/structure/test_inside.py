@@ -133,7 +133,7 @@ JOINS = {
     "images/registry._choose_scheme": "a URL",
     "images/registry._manifest": "a URL",
     "images/registry._config": "a URL",
-    "images/registry.open": "a URL",
+    "images/registry.get_blob": "a URL",
     "images/rootfs.copy_rootfs": "a layer's number",
     "images/rootfs._found": "a layer's number",
     "images/rootfs.root_attributes": "a layer's number",

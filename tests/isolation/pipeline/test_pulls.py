@@ -126,13 +126,16 @@ def test_a_pull_ends_after_its_last_waiter(host: Host, registry: BusyRegistry) -
 
 
 @pytest.mark.parametrize("sent", [b"", b"HTTP/1.0 200 OK\r\nContent-Length: 9\r\n\r\nhalf"], ids=["head", "body"])
-def test_a_cancelled_pull_does_not_wait_for_a_silent_registry(host: Host, registry: BusyRegistry, sent: bytes) -> None:
+def test_a_cancelled_pull_does_not_wait_for_a_silent_registry(
+    host: Host, registry: BusyRegistry, sent: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def fall_silent(handler: Any, path: str) -> bool:
         if registry.digests["large"] not in path:
             return False
         handler.wfile.write(sent)
         return True
 
+    monkeypatch.setattr("urllib3.Timeout.read_timeout", 600)  # only the cancel can end the wait in time
     registry.fault = fall_silent
     name = host.launch(registry.command("large"))
     host.until(lambda: registry.count(registry.digests["large"]) > 0, lambda: "the request for the layer")

@@ -57,7 +57,7 @@ def _still_hanging(view: View, agent: AgentEntry) -> Iterator[tuple[FrameworkId,
     """An agent is believed only about its own tasks, and only until they have started or ended."""
     for start in agent.slow_starts:
         framework = view.cluster.frameworks.get(start.framework_id)
-        if framework is None or start.fetch is FetchState.ADVANCING or not view.viewer.sees(start.framework_id):
+        if framework is None or start.fetch == FetchState.ADVANCING or not view.viewer.sees(start.framework_id):
             continue
 
         tasks = (framework.tasks.get(task_id) for task_id in start.task_ids)

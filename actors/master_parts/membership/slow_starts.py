@@ -25,13 +25,13 @@ def apply_slow_starts(ctx: Context, cluster: ClusterState, agent: AgentEntry, st
 
         if tasks and (framework := cluster.frameworks[start.framework_id]).connected:
             task_ids = tuple(task.task_id for task in tasks)
-            ctx.send(framework.address, TasksFetching(task_ids, start.text, start.fetch is FetchState.ADVANCING))
+            ctx.send(framework.address, TasksFetching(task_ids, start.text, start.fetch == FetchState.ADVANCING))
 
 
 def _fetching_tasks(cluster: ClusterState, agent: AgentEntry, start: SlowStart) -> list[TaskEntry]:
     """An agent is believed only about its own tasks."""
     framework = cluster.frameworks.get(start.framework_id)
-    if framework is None or start.fetch is FetchState.NONE:
+    if framework is None or start.fetch == FetchState.NONE:
         return []
     tasks = map(framework.tasks.get, start.task_ids)
     return [task for task in tasks if task is not None and task.agent_id == agent.agent_id]

@@ -154,7 +154,9 @@ class ReportBuilder:
 
         still_open = counts.pop("open")
         running = sum(job["progress"]["running"] for job in self._sources.attempts if "progress" in job)
-        counts["running"] = min(still_open, running)
+        # A batch counts all that it has launched, also the tasks that still wait for their image or their files.
+        fetching = sum(task["state"] == "STAGING" and bool(task["message"]) for task in self._sources.recent)
+        counts["running"] = min(still_open, max(0, running - fetching))
         counts["waiting"] = still_open - counts["running"]
         return {state: count for state, count in counts.items() if count}
 

@@ -138,3 +138,12 @@ def test_a_task_controls_neither_the_terminal_nor_the_notebook() -> None:
     report = hostile.build({task.key: Sample("\x07<b>") for task in hostile.wanted_samples()})
 
     assert "\x07" not in str(report) and report._repr_html_().count("&lt;b>") == 2
+
+
+def test_a_task_that_waits_for_its_image_does_not_run_yet() -> None:
+    batch = log(1, "", {"t": "rrr"})
+    job: Any = batch.job
+    job["progress"] = {"wanted": 3, "running": 3, "ready": 0, "done": 0, "failed": 0, "skipped": 0}
+    pulling = {"state": "STAGING", "message": "pulling the image ml: 1.0 MiB"}
+
+    assert builder([batch], recent=[pulling, pulling]).build({}).instances == {"running": 1, "waiting": 2}

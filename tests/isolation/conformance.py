@@ -26,6 +26,7 @@ from mesos_actor.protocol.messages.containers import (
     LaunchContainer,
     MeasureContainers,
     RecoverContainers,
+    ReportSlowStarts,
     UpdateContainer,
     WriteFile,
 )
@@ -57,6 +58,11 @@ def test_exit_status_is_reported(bench: Bench, make_launch: Launch, command: Com
     assert ended(bench, A) == ContainerExited(A, exit_status=status)
 
 
+def unread_answers(bench: Bench) -> list[object]:
+    """Leaves out the progress of a pull, which comes unasked whenever a start takes a few seconds."""
+    return [message for message in bench.inbox.messages if not isinstance(message, ReportSlowStarts)]
+
+
 def test_orders_of_anybody_but_the_agent_are_refused(bench: Bench, make_launch: Launch) -> None:
     """An executor has a key that reaches this mailbox, and is a user's program."""
     bench.send(make_launch(A, SLEEP))
@@ -77,7 +83,7 @@ def test_orders_of_anybody_but_the_agent_are_refused(bench: Bench, make_launch: 
 
     bench.send(MeasureContainers((A, B)))
     assert [usage.container_id for usage in bench.expect(ContainerUsage).usages] == [A]
-    assert not bench.inbox.messages
+    assert not unread_answers(bench), unread_answers(bench)
 
 
 def test_standard_input_arrives_once_and_in_order(bench: Bench, make_launch: Launch) -> None:
@@ -289,4 +295,4 @@ def test_update_of_a_running_container_is_silent(bench: Bench, make_launch: Laun
     )
 
     assert ended(bench, A) == ContainerExited(A, signal=15, killed=True)
-    assert all(isinstance(message, ContainerExited) for message in bench.inbox.messages)
+    assert all(isinstance(message, ContainerExited) for message in unread_answers(bench))

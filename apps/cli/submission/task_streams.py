@@ -175,7 +175,7 @@ def _await_room(path: str, deadline_s: float) -> int:
     _, writable, _ = select.select([], [descriptor], [], max(0, deadline_s - time.monotonic()))
     if not writable:
         return 0
-    if sys.platform == "linux" and fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)) == bytes(4):
+    if hasattr(fcntl, "F_GETPIPE_SZ") and fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)) == bytes(4):
         return fcntl.fcntl(descriptor, fcntl.F_GETPIPE_SZ)
     return select.PIPE_BUF
 

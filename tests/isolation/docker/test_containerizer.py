@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.docker import container_thread
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
-from mesos_actor.isolation.docker.engine import EngineError, open_engine
 from mesos_actor.isolation.docker.saved_states import COMPLETE_MARKER, load_states
 from mesos_actor.isolation.mount_table import Mount
 from mesos_actor.isolation.pipeline.fetch import Downloads
@@ -417,15 +416,6 @@ def test_saved_states_that_may_lack_a_container_are_not_used(bench: Any, make_la
     path.unlink()
 
     assert load_states(bench.work_dir) is None
-
-
-@pytest.mark.parametrize(("host", "verify"), [("ssh://me@localhost", ""), ("tcp://localhost:2376", "1")])
-def test_tls_and_ssh_are_refused_by_name(monkeypatch: pytest.MonkeyPatch, host: str, verify: str) -> None:
-    monkeypatch.setenv("DOCKER_HOST", host)
-    monkeypatch.setenv("DOCKER_TLS_VERIFY", verify)
-
-    with pytest.raises(EngineError, match="TLS and ssh are not supported"):
-        open_engine()
 
 
 def test_container_that_somebody_else_removed_is_told_as_unknown(

@@ -134,9 +134,11 @@ def test_files_go_there_and_back(lab: Cluster, program: str, tmp_path: Path) -> 
     assert (tmp_path / "back").read_bytes() == DATA
 
 
-def owner_of_port(port: int) -> int:
+def owner_of_connection(port: int, server_port: int) -> int:
+    """Linux gives one local port to connections with different servers, so both ports are needed."""
+    ports = (f"{port:04X}", f"{server_port:04X}")
     rows = (row.split() for row in Path("/proc/net/tcp").read_text().splitlines())
-    return next(int(row[7]) for row in rows if row[1].endswith(f":{port:04X}") and row[3] == "01")
+    return next(int(row[7]) for row in rows if (row[1][-4:], row[2][-4:]) == ports and row[3] == "01")
 
 
 @pytest.mark.parametrize(("host", "count"), [("127.0.0.1", 2 * MAX_SESSIONS_PER_PRINCIPAL), ("127.0.0.9", 1)])
@@ -156,7 +158,7 @@ def test_connections_to_any_port_are_those_of_the_tasks_user(lab: Cluster, host:
             near.connect(str(path))
             far, (_, port) = server.accept()
             stack.enter_context(far)
-            assert owner_of_port(port) == user_id
+            assert owner_of_connection(port, server.getsockname()[1]) == user_id
 
             near.sendall(b"question")
             near.shutdown(socket.SHUT_WR)

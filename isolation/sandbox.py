@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import hashlib
 import os
 import stat
 from collections.abc import Callable, Mapping, Sequence
@@ -180,6 +181,8 @@ def read_files(sandbox: str, request: ReadFile) -> FileData:
     except ReadError as error:
         return FileData(request.operation_id, request.offset_bytes, 0, error=str(error))
     answer = replace(piece, operation_id=request.operation_id, boot_id=_BOOT_ID)
+    if request.wants_digest:
+        return replace(answer, data=b"", digest=hashlib.sha256(answer.data).hexdigest())
     return with_others(request, answer, partial(read_files, sandbox))
 
 

@@ -348,6 +348,8 @@ class ReadFile(Message, frozen=True):
     """For the leader, which answers from the results that this agent has saved."""
     others: Annotated[tuple[Id[str], ...], Meta(max_length=MAX_OTHERS)] = ()
     """The paths of further small files, to be read whole within what `path` leaves of `length_bytes`."""
+    wants_digest: bool = False
+    """The reader only compares, so `FileData.digest` may come in place of the data."""
     consumed_bytes: int | None = None
     """From the reader of a stream with `OutputLimit.is_attached`: it will not ask for anything before this offset."""
 
@@ -405,6 +407,8 @@ class FileData(Message, frozen=True):
     """The file's `DirectoryEntry.version` after the read."""
     others: Few[Data | None] = ()
     """The contents of `ReadFile.others`. A file that is None here, or left out at the end, needs a read of its own."""
+    digest: Id[str] = ""
+    """For `ReadFile.wants_digest`: the SHA-256 of the data that is left out, in hexadecimal."""
 
 
 STEP_LOG = ".slurm/steps.log"

@@ -17,6 +17,8 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from ....actors.file_cursor import dropped_text, truncated_text
 from ....protocol.durations import rounded_up
 from ....protocol.errors import MesosActorError, NotFound, Unavailable
@@ -145,8 +147,6 @@ class _File:
     entry: DirectoryEntry
     kept_bytes: int = 0
     """What an interrupted copy has left of it."""
-    listed_bytes: int = 0
-    """Where the last piece ends that had the listed version."""
 
     @property
     def is_log(self) -> bool:
@@ -166,6 +166,7 @@ class _Copy:
         self._again: dict[str, _File] = {}
         self._is_tree = False
         self._unread = 0
+        self._round = 0
 
     async def run(self, source: str, target: Path) -> None:
         entries, self._is_tree = await self._sandbox.entries(source)
@@ -258,6 +259,7 @@ class _Copy:
     async def _copy_all(self) -> None:
         """Leaves in `_files` those that have changed in every round."""
         for number in range(MAX_ROUNDS):
+            self._round = number
             files = self._plan_round()
             requests = self._requests([file for file in files if not file.is_log], may_share=number == 0)
             async with aclosing(self._sandbox.ask_each(requests, FileData)) as answers:
@@ -356,9 +358,14 @@ class _Copy:
             self._start_again(file)
             return
 
+        # A large tree was listed minutes ago. A file that was written anew since must not be cut to its old size.
+        is_outdated = request.offset_bytes == 0 and answer.size_bytes > file.entry.size_bytes
+        if is_outdated and not is_whole and self._round < MAX_ROUNDS - 1:
+            self._discard()
+            self._again[file.path] = file
+            return
+
         partial.write(answer.data)
-        if answer.version == file.entry.version:
-            file.listed_bytes = partial.size_bytes
         self._progress.add(len(answer.data), time.monotonic())
         if is_whole or (is_last and await self._is_intact(file, partial, answer)):
             self._finish()
@@ -371,12 +378,14 @@ class _Copy:
         if last.size_bytes == file.entry.size_bytes:
             return last.version == file.entry.version
 
-        # A file that was written anew may have the same header, so the last bytes before the change are compared too.
-        seam_bytes = max(file.kept_bytes, file.listed_bytes)
-        for offset_bytes in {0, max(0, seam_bytes - MIN_PIECE_BYTES)}:
-            sample = await self._sandbox.read(file.path, offset_bytes, min(MIN_PIECE_BYTES, partial.size_bytes))
-            if not sample.data or not partial.has_at(offset_bytes, sample.data):
-                return False
+        # A file that was written anew may differ anywhere, so all of the copy is compared.
+        reads = self._sandbox.read_requests(file.path, 0, partial.size_bytes)
+        requests = (replace(read, wants_digest=True) for read in reads)
+        async with aclosing(self._sandbox.ask_each(requests, FileData)) as answers:
+            async for request, answer in answers:
+                if isinstance(answer, NotFound) or not partial.matches(request, answer):
+                    return False
+
         tell(f"{file.path!r} is still being written; the copy has its first {size_text(partial.size_bytes)}")
         return True
 

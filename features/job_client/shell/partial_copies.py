@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ....protocol.errors import MesosActorError
+from ....protocol.messages.containers import FileData, ReadFile
 
 PREFIX = ".mesos-actor-"
 _FLAGS = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
@@ -177,9 +178,12 @@ class PartialFile:
         while data:
             data = data[self._file.write(data) :]
 
-    def has_at(self, offset_bytes: int, data: bytes) -> bool:
-        """Whether the content has these bytes at this offset."""
-        return os.pread(self._file.fileno(), len(data), offset_bytes) == data
+    def matches(self, request: ReadFile, answer: FileData) -> bool:
+        """Whether the content has the bytes that a read of the source has found."""
+        data = os.pread(self._file.fileno(), request.length_bytes, request.offset_bytes)
+        if answer.digest:
+            return answer.digest == hashlib.sha256(data).hexdigest()
+        return answer.data == data
 
     def finish(self) -> None:
         """Replace the target."""

@@ -241,6 +241,24 @@ def test_a_source_that_changes_is_copied_again(
     assert contents(asyncio.run(copy_out(sandbox, "models", str(tmp_path)))) == contents(models)
 
 
+@pytest.mark.parametrize("changed_share", [0, 0.3, 0.5, 1])
+@pytest.mark.parametrize("at_read", [1, 2, 6])
+def test_a_longer_version_that_differs_in_one_copied_byte_is_no_log(
+    sandbox: SandboxClient, models: Path, tmp_path: Path, at_read: int, changed_share: float
+) -> None:
+    def change(read: ReadFile) -> bool:
+        if len(reads) == at_read:
+            content = bytearray((models / "a").read_bytes())
+            content[int(changed_share * (read.offset_bytes - 1))] ^= 1
+            (models / "a").write_bytes(content + b"more")
+            os.utime(models / "a", (1, 1))
+        return False
+
+    reads: list[ReadFile] = watch_reads(sandbox, change)
+    copy = asyncio.run(copy_out(sandbox, "models/a", str(tmp_path)))
+    assert copy.read_bytes() == (models / "a").read_bytes()
+
+
 @pytest.mark.parametrize("mode", ["ab", "r+b"])
 def test_a_file_that_never_rests_is_copied_only_if_it_grows(
     sandbox: SandboxClient, models: Path, tmp_path: Path, mode: str, caplog: pytest.LogCaptureFixture
@@ -254,7 +272,8 @@ def test_a_file_that_never_rests_is_copied_only_if_it_grows(
     before = (models / "a").read_bytes()
     reads: list[ReadFile] = watch_reads(sandbox, change)
     if mode == "ab":
-        assert asyncio.run(copy_out(sandbox, "models/a", str(tmp_path))).read_bytes() == before
+        copied = asyncio.run(copy_out(sandbox, "models/a", str(tmp_path))).read_bytes()
+        assert copied == before.ljust(len(copied), b"x")
         assert "is still being written" in caplog.text
     else:
         with pytest.raises(MesosActorError, match="keeps changing"):

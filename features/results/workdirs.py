@@ -51,7 +51,10 @@ RERUNS_PART = 10
 """The archives that only reruns may need take at most a tenth of the store."""
 INCOMPLETE = "incomplete"
 """A store's answer to the question whether it has a whole workdir."""
-GONE = "the masters no longer have this folder; send it again with --workdir, or apply the job's file again"
+GONE = (
+    "the masters no longer have this folder; send it again with --workdir, or apply the job's file again, or spawn the "
+    "actor again"
+)
 
 
 class Workdirs:

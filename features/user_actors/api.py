@@ -284,6 +284,10 @@ class SpawnOptions(TypedDict, total=False):
     """Further scalar resources, such as `{"licences": 1}`."""
     env: Mapping[str, str]
     """Environment variables of the actor's process. Its children inherit them."""
+    secrets: Sequence[str]
+    """Names of the role's secrets, which the actor finds as files in MESOS_ACTOR_SECRETS."""
+    credential: bool
+    """Whether the actor may use the cluster itself, with your rights. A child can get only what its parent has."""
     constraints: Sequence[str]
     """Conditions on the agent, such as `"rack==r1"` (docs/work/placement.md), without relations."""
     detached: bool

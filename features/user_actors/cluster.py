@@ -8,7 +8,7 @@ import inspect
 import random
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NoReturn, Protocol, Self, TypeVar, Unpack
+from typing import Any, NamedTuple, NoReturn, Protocol, Self, TypeVar, Unpack
 
 import msgspec
 
@@ -17,6 +17,7 @@ from ...actors.framework_parts.absence import leaving_text
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
 from ...protocol.resources.bundle import Resources
+from ...protocol.validation.secrets import secrets_error
 from ..calls.environment import Environment
 from . import frames
 from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name, error_of
@@ -42,6 +43,14 @@ class Settleable(Answer[Any], Protocol):
     """An answer that its cluster completes."""
 
     def settle(self, value: Any, error: BaseException | None) -> None: ...
+
+
+class Packed(NamedTuple):
+    """A class that is ready to be spawned: the `code` and `modules` of a `Spawn`, and the `workdir` of its `Spec`."""
+
+    code: bytes
+    modules: str = ""
+    workdir: str = ""
 
 
 class ClassTable:
@@ -267,11 +276,12 @@ class BaseCluster(abc.ABC):
         self, kind: type[A], args: tuple[Any, ...], names: list[str], group: str | None, options: SpawnOptions
     ) -> list[Ref[A]]:
         spec = checked_spec(kind, args, group, self.identity, options, self._codec)
+        code, modules, workdir = self._pack(kind)
         description, image, requirements = self._environment
         spec = msgspec.structs.replace(
-            spec, failover_timeout_s=self._failover_timeout_s, environment=description, image=image
+            spec, failover_timeout_s=self._failover_timeout_s, environment=description, image=image, workdir=workdir
         )
-        order = frames.Spawn(self._token(), tuple(names), spec, *self._pack(kind), self._role, requirements)
+        order = frames.Spawn(self._token(), tuple(names), spec, code, modules, self._role, requirements)
         is_refused = False
         try:
             self._order(order)
@@ -333,8 +343,8 @@ class BaseCluster(abc.ABC):
     def _submit(self, call: Call) -> None: ...
 
     @abc.abstractmethod
-    def _pack(self, kind: type[Actor]) -> tuple[bytes, str]:
-        """Return the `code` and `modules` of a Spawn."""
+    def _pack(self, kind: type[Actor]) -> Packed:
+        """Make the class available to workers. Raises InvalidInput, Unavailable."""
 
     @abc.abstractmethod
     def _pause(self, for_s: float) -> None: ...
@@ -393,6 +403,8 @@ def _spec(kind: type[Actor], arguments: bytes, group: str | None, owner: str, op
         raise InvalidInput(f"constraints: give a list, such as [{options.get('constraints')!r}]")
     if not all(isinstance(text, str) for pair in options.get("env", {}).items() for text in pair):
         raise InvalidInput("env: names and values must be strings; convert them with str()")
+    if problem := secrets_error(options.get("secrets", ())):
+        raise InvalidInput(f"secrets: {problem}")
     ports = options.get("lane_ports")
     if ports is not None and (not isinstance(ports, range) or not ports or ports.step != 1):
         raise InvalidInput(f"lane_ports: {ports!r} is not a range of ports; give one such as range(7000, 7100)")
@@ -419,6 +431,8 @@ def _spec(kind: type[Actor], arguments: bytes, group: str | None, owner: str, op
         lane_ports=None if ports is None else (ports[0], ports[-1]),
         owner=owner,
         env=dict(options.get("env", {})),
+        secrets=tuple(options.get("secrets", ())),
+        credential=options.get("credential", False),
     )
 
 

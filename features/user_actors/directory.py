@@ -19,6 +19,8 @@ from ...protocol.messages.values import Command
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
 from ...protocol.validation.rules import command_error
+from ...protocol.validation.secrets import secrets_error
+from ...protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB
 from ..calls.environment import Environment, image_hint
 from ..calls.lane import digest_of
 from . import frames
@@ -26,7 +28,7 @@ from .frames import LEASE_S, ActorInfo, LaneAddress, Location, Spec, encode
 from .state import record_bytes
 
 MAX_NAMESPACE_BYTES = 8 << 20
-"""Limit on the code, specs and state of a namespace. Its log in the registry can take three times as much."""
+"""Limit on the classes, specs and state of a namespace. Its log in the registry can take three times as much."""
 ENTRY_BYTES = 1_000
 """Room that each new actor needs besides its constructor's arguments."""
 LEASE_MARGIN_S = 5.0
@@ -179,6 +181,13 @@ class Directory:
         spec = order.spec
         names = [name for name in dict.fromkeys(order.names) if self._is_free(name, order.spec)]
         _check_variables(spec.env)
+        if problem := secrets_error(spec.secrets):
+            raise InvalidInput(f"secrets: {problem}")
+        if names and spec.workdir and len({spec.workdir, *self.workdirs()}) > MAX_WORKDIRS_PER_JOB:
+            raise InvalidInput(
+                f"the namespace's actors have {MAX_WORKDIRS_PER_JOB} different versions of their programs' modules, "
+                "which is the most; stop older actors, or use another namespace"
+            )
         for text in spec.constraints:
             if parse_constraint(text).is_relation:
                 raise InvalidInput(f"constraints: {text!r} is a relation, which actors do not have; groups are spread")
@@ -285,6 +294,10 @@ class Directory:
         """Return the environment of an actor that is wanted or running."""
         return Environment(entry.spec.environment, entry.spec.image, self._records.get(_CODE + entry.requirements, b""))
 
+    def workdirs(self) -> list[str]:
+        """Return the archives of modules that the masters must keep, because actors may start from them."""
+        return sorted({entry.spec.workdir for entry in self.entries.values() if entry.is_wanted} - {""})
+
     def on_building(self, executor_id: str, text: str, now_s: float) -> None:
         """Note a worker's progress. Failures do not age meanwhile, or a slow build that fails would repeat forever."""
         for entry in self.launched.values():
@@ -323,16 +336,32 @@ class Directory:
         return frames.Grant(message.task_id, message.sent_s, commit, start)
 
     def _execute_for(self, parent: Entry, order: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:
-        if isinstance(order, frames.Spawn):
-            spec = msgspec.structs.replace(order.spec, owner=order.spec.owner and parent.task_id)
-            description, image, requirements = self.environment_of(parent)
-            spec = msgspec.structs.replace(spec, environment=description, image=image, env=parent.spec.env | spec.env)
-            order = msgspec.structs.replace(order, spec=spec, modules=parent.modules, requirements=requirements)
         try:
+            if isinstance(order, frames.Spawn):
+                order = self._inherit(parent, order)
             self.execute(order, now_s)
         except (InvalidInput, Unavailable) as error:
             return frames.Done(parent.task_id, order.token, str(error), isinstance(error, Unavailable))
         return frames.Done(parent.task_id, order.token)
+
+    def _inherit(self, parent: Entry, order: frames.Spawn) -> frames.Spawn:
+        """Return a child's order with what the child has from its parent. Raises InvalidInput if it asks for more
+        rights, since an actor could otherwise use them through its child."""
+        if order.spec.credential and not parent.spec.credential:
+            raise InvalidInput(f"credential: a child has only its parent's rights; spawn {parent.name} with it")
+        if not set(order.spec.secrets) <= set(parent.spec.secrets):
+            raise InvalidInput(f"secrets: a child has only its parent's secrets; spawn {parent.name} with them")
+
+        description, image, requirements = self.environment_of(parent)
+        spec = msgspec.structs.replace(
+            order.spec,
+            owner=order.spec.owner and parent.task_id,
+            environment=description,
+            image=image,
+            env=parent.spec.env | order.spec.env,
+            workdir=parent.spec.workdir,
+        )
+        return msgspec.structs.replace(order, spec=spec, modules=parent.modules, requirements=requirements)
 
     def _commit(self, entry: Entry, report: frames.Report) -> str:
         """Store a commit, or return why there is no room for it."""

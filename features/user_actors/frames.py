@@ -24,7 +24,7 @@ MAX_WINDOW_CALLS = 2_048
 MAX_WINDOW_BYTES = 16 << 20
 """No further call is sent above this size of such calls, and none starts above this size of unconfirmed results."""
 MAX_RECORD_BYTES = 1_000_000
-"""Limit on a persisted value, on an actor's code, and on the arguments of its constructor."""
+"""Limit on a persisted value, on an actor's pickled class, and on the arguments of its constructor."""
 MAX_KEY_CHARS = 128
 MAX_NAME_CHARS = 100
 MAX_NAMES = 1_000
@@ -154,6 +154,10 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     environment: Annotated[str, Meta(max_length=16_384, pattern=r"^[ -~]*\Z")] = ""
     """Describes the Python environment to the worker; empty: the agent's."""
     image: Annotated[str, Meta(max_length=4_096)] = ""
+    secrets: tuple[str, ...] = ()
+    credential: bool = False
+    workdir: Annotated[str, Meta(max_length=400)] = ""
+    """Names the archive of the program's own modules on the masters; empty if there is none."""
 
 
 class Code(Struct, frozen=True):
@@ -161,7 +165,7 @@ class Code(Struct, frozen=True):
 
     python: tuple[int, int]
     archive: bytes
-    """A zip file of the program's own modules; may be empty."""
+    """Empty, except in actors that 0.4.0 has spawned and their children: a zip file in place of `Spec.workdir`."""
     pickles: bytes
     """The class, then lists of (function or class, the names in its annotations), ending with an empty list."""
     cwd: bytes = b""
@@ -176,7 +180,7 @@ class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):
     spec: Spec
     code: Blob
     modules: Annotated[str, Meta(pattern=r"^[0-9a-f]{0,32}\Z")] = ""
-    """Identifies the program's own modules within `code`. Only actors with equal ones share a process."""
+    """Identifies the program's own modules and directory. Only actors with equal ones share a process."""
     role: Token = "*"
     """Must be the namespace's role."""
     requirements: Blob = b""
@@ -252,7 +256,7 @@ class Assignment(Struct, frozen=True):
     shared: bool = False
     lane_ports: tuple[int, int] | None = None
     code: str = ""
-    """The digest of its code."""
+    """The digest of its code, for the cache of a worker of 0.4.0."""
     program: str = ""
     """The program that has spawned it or its ancestor, and gets its output; empty if it is detached."""
 
@@ -267,7 +271,7 @@ class Report(Struct, frozen=True, tag=True):
     commit: Position = 0
     changes: dict[Annotated[str, Meta(max_length=MAX_KEY_CHARS + 10)], Blob | None] = {}
     has_code: bool = False
-    """Its host has the code, so the `Start` needs none."""
+    """A worker of 0.4.0 has found the code in its cache, so the `Start` needs none."""
 
 
 class Printed(Struct, frozen=True, tag=True):

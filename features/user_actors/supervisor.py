@@ -20,7 +20,8 @@ from ...protocol.messages.scheduler import Instruction
 from ...protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import Source, TaskState, is_terminal, must_be_killed
-from ..calls.environment import BUILDING, Environment
+from ...protocol.validation.workdirs import WorkdirName, workdir_labels
+from ..calls.environment import BUILDING, Environment, with_modules
 from ..jobs.service.copies import is_over
 from . import frames
 from .directory import Directory, Entry
@@ -62,9 +63,9 @@ class ActorSupervisor(Framework):
     def __init__(self, spec: NamespaceSpec) -> None:
         self.name = f"actors-{spec.namespace}"
         self.roles = (spec.role,)
-        self.labels = {"mesos-actor/kind": "actors"}
         self.failover_timeout_s = FAILOVER_TIMEOUT_S
         self.directory = Directory({}, self.persist, 0)
+        self.labels = self._wanted_labels()
         #: The names for which offers were asked; None: nothing was declared on this connection.
         self._declared: list[str] | None = None
         self._killed_s: dict[str, float] = {}
@@ -76,8 +77,12 @@ class ActorSupervisor(Framework):
 
     def on_start(self) -> None:
         self.directory = Directory(self.kept, self.persist, self.now_s)
+        self.labels = self._wanted_labels()
         self._used_s = self.now_s
         self.set_timer("check", CHECK_S)
+
+    def _wanted_labels(self) -> dict[str, str]:
+        return {"mesos-actor/kind": "actors", **workdir_labels(self.directory.workdirs())}
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         if launched := self.directory.launched:
@@ -95,9 +100,8 @@ class ActorSupervisor(Framework):
                 actors = [location.info for location in self.directory.locate(self.directory.entries)]
                 self.answer(instruction, data=msgspec.json.encode({"name": self.name, "actors": actors}))
                 return
-            if isinstance(order, frames.Spawn) and order.role not in ("*", self.roles[0]):
-                text = f"{self.name} has the role {self.roles[0]!r}, not {order.role!r}"
-                raise InvalidInput(f"role: {text}; name that role, or use another namespace")
+            if isinstance(order, frames.Spawn):
+                self._check_role(order)
             locations = self.directory.execute(order, self.now_s)
         except (msgspec.DecodeError, UnicodeDecodeError, InvalidInput) as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
@@ -109,6 +113,15 @@ class ActorSupervisor(Framework):
             self.answer(instruction, data=msgspec.json.encode(frames.OrderResult(locations, output)))
             if not isinstance(order, frames.Locate):
                 self.set_timer("act", 0)
+
+    def _check_role(self, order: frames.Spawn) -> None:
+        """Raise InvalidInput if the program has named another role, or has stored its modules for another team."""
+        role = self.roles[0]
+        workdir = WorkdirName.parse(order.spec.workdir)
+        is_foreign = workdir is not None and role != "*" and workdir.team not in ("", role.partition("/")[0])
+        if is_foreign or order.role not in ("*", role):
+            text = f"{self.name} has the role {role!r}, not {order.role!r}"
+            raise InvalidInput(f"role: {text}; name that role, or use another namespace")
 
     def on_message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes) -> None:
         if data[:1] == BUILDING:
@@ -171,6 +184,10 @@ class ActorSupervisor(Framework):
         elif name == "check":
             self.set_timer("check", CHECK_S)
             self.directory.expire_owners(self.now_s)
+            # This need not hold up a spawn: the masters keep a new archive for a while even if no job names it.
+            if self.labels != self._wanted_labels():
+                self.labels = self._wanted_labels()
+                self.update_info()
             if not self.directory.is_empty:
                 self._used_s = self.now_s
             elif self.now_s - self._used_s > IDLE_S:
@@ -299,7 +316,8 @@ def _shapes(entries: list[Entry]) -> list[tuple[tuple[Resources, tuple[str, ...]
 
 def _process_key(entry: Entry) -> object:
     spec = entry.spec
-    return entry.modules, spec.environment, spec.image, spec.lane_ports, frozenset(spec.env.items())
+    code = (entry.modules, spec.workdir, spec.environment, spec.image)
+    return code, spec.secrets, spec.credential, spec.lane_ports, frozenset(spec.env.items())
 
 
 class _Site:
@@ -349,7 +367,8 @@ class _Site:
         self._free = self._free - overhead - share
         worker = (neighbour.executor_id, neighbour.executor_resources) if neighbour else (entry.task_id, overhead)
         self._carried_bytes += len(environment.requirements)
-        command = msgspec.structs.replace(environment.command(WORKER_MODULE), env=spec.env)
+        command = with_modules(environment.command(WORKER_MODULE), spec.workdir)
+        command = msgspec.structs.replace(command, env=spec.env, secrets=spec.secrets, credential=spec.credential)
         executor = ExecutorInfo(ExecutorId(worker[0]), command, worker[1], SHUTDOWN_GRACE_MS)
         data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports, entry.code, entry.program))
         self.tasks.append(Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data))

@@ -46,18 +46,8 @@ FAREWELL_S = 1.0
 """How long it then waits for its callers to confirm which of their calls have started."""
 
 
-class Cache(Protocol):
-    """The code that the host has already; see `CodeCache`."""
-
-    def get(self, digest: str) -> bytes | None: ...
-    def put(self, digest: str, code: bytes) -> None: ...
-
-
 class Platform(Dialer, Protocol):
     """What incarnations need from their process. Frames may be lost."""
-
-    @property
-    def code_cache(self) -> Cache | None: ...
 
     @property
     def address(self) -> LaneAddress: ...
@@ -121,8 +111,6 @@ class Incarnation:
         self._observer = observer
         self._on_call = None if observer is None else partial(observer.on_call, self)
         self._mailbox = Mailbox(task_id, platform.reply, platform.read_output, assignment.program)
-        #: From the host's cache: empty if the supervisor must send it, None while another worker fetches it.
-        self._code = None if platform.code_cache else b""
         self._output_s = math.inf
         self._caller = Caller(task_id, self)
         self._turns: Turns | None = None
@@ -283,18 +271,11 @@ class Incarnation:
     # -- the supervisor -----------------------------------------------------------------------------------------------
 
     def _report(self) -> None:
-        if self._code is None and (cache := self._platform.code_cache):
-            self._code = cache.get(self.assignment.code)
-        if self._code is None:
-            self._report_s = self._now_s + TICK_S
-            return
         if self._output_s == math.inf:  # threads print between turns
             self._output_s = self._now_s
         state = self.state
         address = None if self._turns is None else self._platform.address
-        self._to_supervisor(
-            frames.Report(self.task_id, self._now_s, address, state.committed + 1, state.in_flight, bool(self._code))
-        )
+        self._to_supervisor(frames.Report(self.task_id, self._now_s, address, state.committed + 1, state.in_flight))
         self._report_s = self._now_s + self._repeat_s
         self._repeat_s = min(MAX_REPEAT_S, 2 * self._repeat_s)
 
@@ -314,9 +295,7 @@ class Incarnation:
             self._turns = Turns(self.assignment.name, self._rng, self.state, self._mailbox, self)
             if self._observer is not None:
                 self._observer.on_loaded(self)
-            if grant.start.code and (cache := self._platform.code_cache):
-                cache.put(self.assignment.code, grant.start.code)
-            self._turns.start(partial(self._platform.load, self._code or grant.start.code), grant.start.arguments)
+            self._turns.start(partial(self._platform.load, grant.start.code), grant.start.arguments)
             self._repeat_s = FIRST_REPEAT_S
             self._report()
 

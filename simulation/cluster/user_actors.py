@@ -13,13 +13,13 @@ from ...actors.actor import SECOND_US
 from ...features.user_actors.api import Actor, Handler, Ref, error_of
 from ...features.user_actors.caller import Call
 from ...features.user_actors.client import Client, ClientActor, ClientCallbacks
-from ...features.user_actors.cluster import BaseCluster, ClassTable, Settleable
+from ...features.user_actors.cluster import BaseCluster, ClassTable, Packed, Settleable
 from ...features.user_actors.codec import name_of
 from ...features.user_actors.frames import LEASE_S, LaneAddress, Outcome
 from ...features.user_actors.shell.threads import make_array
 from ...features.user_actors.supervisor import WORKER, NamespaceSpec
 from ...features.user_actors.turns import Promise
-from ...features.user_actors.worker import ActorExecutor, Cache, Observer, Worker
+from ...features.user_actors.worker import ActorExecutor, Observer, Worker
 from ...protocol.errors import LocalError
 from ...protocol.ids import Address, Node, Principal, address, local, node_of
 from ...protocol.messages.base import Message
@@ -87,7 +87,6 @@ class _Platform(SimLane):
     """The platform of a simulated worker."""
 
     make_array = staticmethod(make_array)
-    code_cache: Cache | None = None
 
     def __init__(self, actors: SimActors, host: Host) -> None:
         super().__init__(actors, host, "executor", self._post_frame)
@@ -261,8 +260,8 @@ class SimProgram(BaseCluster):
         if len(self._calls) == 1:
             self._post(lambda client: client.submit(self._calls))
 
-    def _pack(self, kind: type[Actor]) -> tuple[bytes, str]:
-        return self._actors.classes.code_of(kind), ""
+    def _pack(self, kind: type[Actor]) -> Packed:
+        return Packed(self._actors.classes.code_of(kind))
 
     def _pause(self, for_s: float) -> None:
         self._world.run(round(for_s * SECOND_US))

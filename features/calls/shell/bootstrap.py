@@ -25,6 +25,7 @@ def enter(module: str) -> None:
     wanted = json.loads(description)
     python = wanted["python"]
     try:
+        _add_package_folders(wanted.get("records", {}))
         if "digest" in wanted:
             directory = directory_of(description)
             if not hold(directory):
@@ -45,6 +46,15 @@ def enter(module: str) -> None:
         problems.append(
             f"no environment of Python {python} on {os.uname().nodename}: {error}; check python= and packages="
         )
+
+
+def _add_package_folders(records: dict[str, str]) -> None:
+    """Put the program's folders of installed packages on the path, if this host has the very same. `records` maps a
+    RECORD file of each folder to its fingerprint."""
+    folders = [str(Path(path).parents[1]) for path, seen in records.items() if seen and fingerprint(path) == seen]
+    if folders:
+        sys.path[:0] = folders
+        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [*folders, os.environ.get("PYTHONPATH")]))
 
 
 def is_this_interpreter(python: str) -> bool:

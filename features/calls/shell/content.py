@@ -9,7 +9,7 @@ from itertools import accumulate
 import msgspec
 
 from ....protocol.flow import PIECE_BYTES
-from .wire import INLINE_CALL_BYTES, MODULES, PIECE, CallData, Part, Piece, Wanted
+from .wire import INLINE_CALL_BYTES, PIECE, CallData, Part, Piece, Wanted
 
 MAX_WANTED_BYTES = 8 << 20
 """Maximum bytes sent in reply to one request."""
@@ -48,7 +48,7 @@ class CallContent:
     with the same `function_name` are expected to take equally long. `size_bytes` is the size of the pickles.
     """
 
-    __slots__ = ("_call", "_modules", "arguments", "function_name", "inline", "modules_name", "shared", "size_bytes")
+    __slots__ = ("_call", "arguments", "function_name", "inline", "modules", "modules_name", "shared", "size_bytes")
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class CallContent:
         shared: bytes = b"",
     ) -> None:
         self._call = call
-        self._modules = modules or Content()
+        self.modules = modules or Content()
         self.modules_name = name
         self.function_name = function_name
         self.arguments = arguments
@@ -85,13 +85,13 @@ class CallContent:
 
     def with_arguments(self, arguments: bytes) -> CallContent:
         """Return the same call with other pickled arguments, without copying the rest."""
-        return CallContent(self._call, self._modules, self.modules_name, self.function_name, arguments, self.shared)
+        return CallContent(self._call, self.modules, self.modules_name, self.function_name, arguments, self.shared)
 
     def lease(self) -> CallContent:
         """Return the content of a lease for calls with the same modules and, if they are large, the same parts."""
         call = self._call if self.parts else Content()
-        data = CallData(modules=self.modules_name, modules_bytes=self._modules.size_bytes, lease=True, parts=call.parts)
-        return CallContent(call, self._modules, self.modules_name, shared=msgspec.msgpack.encode(data))
+        data = CallData(lease=True, parts=call.parts)
+        return CallContent(call, self.modules, self.modules_name, shared=msgspec.msgpack.encode(data))
 
     def runs_on(self, lease: CallContent) -> bool:
         """Whether a lease with that content has the files that this call needs."""
@@ -101,12 +101,12 @@ class CallContent:
     def _encoded(self, arguments: bytes = b"") -> bytes:
         call = self._call
         pickled, size_bytes = (call.read(0, call.size_bytes), 0) if self.inline else (b"", call.size_bytes)
-        data = CallData(pickled, size_bytes, self.modules_name, self._modules.size_bytes, arguments, parts=call.parts)
+        data = CallData(pickled, size_bytes, arguments, parts=call.parts)
         return msgspec.msgpack.encode(data)
 
     def answers(self, wanted: Wanted) -> Iterator[bytes]:
         """The messages that a worker asked for."""
-        content = self._modules if wanted.what == MODULES else self._call
+        content = self._call
         begin = max(0, wanted.begin_bytes)
         end = min(wanted.end_bytes, begin + MAX_WANTED_BYTES, content.size_bytes)
         for offset in range(begin, end, PIECE_BYTES):

@@ -16,6 +16,7 @@ from ....protocol.messages.values import ContainerSpec
 from ....protocol.validation.container import container_error
 from ..environment import REQUIREMENTS_FILE, Environment
 from .caches import DESCRIPTION_FILE, PYLOCK, VERSION, fingerprint
+from .modules import target_records
 
 Packages = Sequence[str] | Path | None
 MAX_REQUIREMENTS_BYTES = 900_000
@@ -45,7 +46,8 @@ def describe_environment(packages: Packages, python: str | Path | None = None, i
     if (built := Path(sys.prefix, DESCRIPTION_FILE)).exists():  # other hosts can build this environment too
         return Environment(built.read_text(), requirements=built.with_name(REQUIREMENTS_FILE).read_bytes())
     files = {path: fingerprint(path) for path in (sys.executable, __file__)}
-    return Environment(json.dumps({"python": sys.executable, "files": files}))
+    records = {str(path): fingerprint(str(path)) for path in target_records()}
+    return Environment(json.dumps({"python": sys.executable, "files": files, "records": records}))
 
 
 def names_file(item: str) -> bool:

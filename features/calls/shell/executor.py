@@ -43,6 +43,7 @@ from ..lane import MAX_FRAME_BYTES
 from .environments import Packages, describe_environment
 from .framework import CallableFramework
 from .futures import TERMINATION_GRACE_S, CallFuture, Calls
+from .module_store import StoredModules, send_in_thread
 from .pickling import FunctionCache, PickleCall, apply_to_chunk, check_size, pickled_initializer
 from .results import RemoteError, RemoteTraceback, WorkerLost
 from .wire import WorkerSettings
@@ -211,7 +212,9 @@ class ClusterExecutor(Executor):
         framework.info()  # raises if the role or the timeout is invalid
         if mem_mb is None:
             framework.use_default_memory(LEAST_DEFAULT_MEM_MB)
-        watchdog = Watchdog(Connection(settings.masters, key_dir, insecure), log)
+        connection = Connection(settings.masters, key_dir, insecure)
+        framework.modules = StoredModules(partial(send_in_thread, connection, framework))
+        watchdog = Watchdog(connection, log)
         schedule = partial(_schedule, dialer, watchdog, masters=addresses, key_dir=key_dir, insecure=insecure, log=log)
         calls.start(framework, schedule, name)
         # Close when the executor is garbage collected. Interpreter exit is handled separately, and earlier.

@@ -36,6 +36,7 @@ from ..lane import MAX_WINDOW_CALLS, Reply
 from . import wire
 from .content import CallContent, Content
 from .leases import Leases
+from .module_store import ModulesSent, StoredModules
 from .output import show
 from .reads import MAX_READ_ATTEMPTS, READ, CallReads
 from .state import Borrower, Call, Returned, Submitter, Worker, is_forgotten, is_missing, never_arrived, why_lost
@@ -133,10 +134,12 @@ class CallWaits:
             self._has_demand = False
             self._framework.request_demand(())
 
-    def on_timer(self) -> None:
+    def on_timer(self, awaits_modules: bool) -> None:
         """Look for the reason why calls are still waiting."""
         self._framework.set_timer(WAITS, NEXT_LOOK_S)
-        if self._framework.connected:
+        if self._framework.connected and awaits_modules:
+            self._report("the program's own modules are still being sent to the masters")
+        elif self._framework.connected:
             self._framework.query("fit", self.needs().match(), WAITS)
         else:
             self._report(f"no master answers at {self._masters}; see: mesos-actor status")
@@ -272,6 +275,8 @@ class CallableFramework(Framework):
         self.unwanted: set[int] = set()
         self.to_kill: dict[int, float] = {}
         self.initializer = CallContent(Content())
+        #: None: no call has modules.
+        self.modules: StoredModules | None = None
         self.ticking = False
         #: Task id -> a lost call that may or may not have started.
         self.lost_calls: dict[str, _LostCall] = {}
@@ -288,6 +293,7 @@ class CallableFramework(Framework):
         self._memory = MemoryDefaults(self)
         self._memory_question: MemoryQuestion | None = None
         self._awaits_memory = False
+        self._awaits_modules = False
 
     # -- the default memory -----------------------------------------------------------------------------------------
 
@@ -328,6 +334,8 @@ class CallableFramework(Framework):
             self.leases.on_reply(value.worker, _REPLIES.decode(value.frame))
         elif isinstance(value, Returned):
             self.leases.on_returned(value)
+        elif isinstance(value, ModulesSent):
+            self._on_modules_sent(value)
         elif isinstance(value, Cancelled):
             self.waiting.pop(value.number, None)
             self.to_kill.pop(value.number, None)
@@ -342,6 +350,27 @@ class CallableFramework(Framework):
         elif isinstance(value, Closing):
             self._close(value)
         self._advance()
+
+    def _on_modules_sent(self, sent: ModulesSent) -> None:
+        assert self.modules is not None
+        if error := self.modules.apply_result(sent):
+            for call in [call for call in self.waiting.values() if call.content.modules_name == sent.name]:
+                del self.waiting[call.number]
+                self.settle(call.number, (), error)
+
+    def _prepare_modules(self) -> bool:
+        """Give new workers the modules of the next call. Returns False while the masters do not have those."""
+        if self.modules is None or not self.waiting:
+            return True
+        content = next(iter(self.waiting.values())).content
+        if content.modules_name and self.connected:
+            self.modules.request(content.modules_name, content.modules, self.now_s)
+
+        workdir = self.modules.workdirs.get(content.modules_name, "")
+        if content.modules_name and not workdir:
+            return False
+        self.workers.use_modules(workdir)
+        return True
 
     def _close(self, closing: Closing) -> None:
         self.closing = True
@@ -372,6 +401,7 @@ class CallableFramework(Framework):
         self.leases.dispatch()
         if not (self.waiting or self.launched or self.closing):
             self.leases.lend()
+        self._awaits_modules = not self._prepare_modules()
         self._revive_if_needed()
         self._suppress_if_idle()
         if not self.ticking and (self.workers or self.leases.live or self.leases.ended):
@@ -392,13 +422,16 @@ class CallableFramework(Framework):
         self.tell_id(framework_id)
         self._memory.ask_again()
         self._ask_about_memory()
+        if self.modules is not None:
+            self.modules.forget()
+        self._awaits_modules = not self._prepare_modules()
         self._suppress_if_idle()
 
     def on_expired(self) -> None:
         self.workers.remove_all()
 
     def _needs_offers(self) -> bool:
-        if self._awaits_memory:
+        if self._awaits_memory or self._awaits_modules:
             return False
         leases = self.leases
         return len(self.waiting) > len(leases.imminent) and len(self.launched) + leases.count() < self.max_workers
@@ -433,7 +466,7 @@ class CallableFramework(Framework):
         free = offer.resources
         room = MAX_TASKS_BYTES
         self.cut_short = False
-        while self._needs_offers():
+        while self._needs_offers() and self._prepare_modules():
             worker, rest = self.workers.with_free_slot(offer.agent_id, free)
             share = rest.take(self.share) if worker is not None else None
             if worker is None or share is None:
@@ -678,7 +711,7 @@ class CallableFramework(Framework):
             self._advance()
         elif name == WAITS:
             self._ask_about_memory()
-            self.waits.on_timer()
+            self.waits.on_timer(self._awaits_modules)
         elif name == MEMORY_SHARE:
             self._memory.ask_again()
         elif name == POOLS:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import csv
 import io
 import os
 import sys
@@ -47,7 +48,7 @@ class OwnModules:
         self._known_modules = 0
         self._specs: Mapping[Path, tuple[ModuleType, object]] = {}
         self._sources: dict[str, Path] = {}
-        self._foreseen = self._reachable(Path(script), ()) if script is not None else {}
+        self._foreseen = self._reachable(Path(script)) if script is not None else {}
         self._archive = (Content(), "")
 
     def archive(self) -> tuple[Content, str]:
@@ -68,22 +69,12 @@ class OwnModules:
                 self._specs = specs
             return self._archive
 
-    def archive_for(self, module: ModuleType | None, data_bytes: int) -> tuple[Content, str]:
-        """Like `archive`, but only with `module`, its packages and what they import, and `data_bytes` for each."""
-        file = getattr(module, "__file__", None)
-        if module is None or file is None:
-            return Content(), ""
-        return self._packed(
-            _with_data(self._reachable(Path(file), tuple(module.__name__.split("."))), data_bytes), self._specs
-        )
-
-    def _reachable(self, file: Path, name: tuple[str, ...]) -> dict[str, Path]:
+    def _reachable(self, script: Path) -> dict[str, Path]:
         found: dict[str, Path] = {}
         roots = [self._root, *(Path(entry).resolve() for entry in sys.path)]
         roots += [path.parents[entry.count("/")] for entry, path, _ in self._imported() if path.match(entry)]
         for root in dict.fromkeys(root for root in roots if _is_own(f"{root}{os.sep}")):
-            own = set(_files_of(name, root))
-            for path in own.union(*(_imports_of(path, root) for path in {file, *own})):
+            for path in _imports_of(script, root):
                 found.setdefault(path.relative_to(root).as_posix(), path)
         return found
 
@@ -108,7 +99,7 @@ class OwnModules:
         size = sum(map(len, files.values()))
         if size > MAX_MODULES_BYTES:
             raise InvalidInput(
-                f"the program's own modules have {size} bytes, at most {MAX_MODULES_BYTES} travel with a call; "
+                f"the program's own modules have {size} bytes, at most {MAX_MODULES_BYTES} are sent; "
                 "install them on the agents"
             )
         if not files:
@@ -134,7 +125,7 @@ def _imports_of(script: Path, root: Path) -> set[Path]:
         package = path.parent.relative_to(root).parts if path.is_relative_to(root) else ()
         for name in _imported_names(tree, package):
             for file in _files_of(name, root):
-                if file not in found and len(found) < MAX_LOOKED_AT:
+                if file not in found and _is_own(str(file)) and len(found) < MAX_LOOKED_AT:
                     found[file] = None
                     waiting.append(file)
     return set(found) - {script}
@@ -160,7 +151,39 @@ def _files_of(name: tuple[str, ...], root: Path) -> Iterator[Path]:
 
 
 def _is_own(file: str) -> bool:
-    return not file.startswith(_STANDARD) and not any(f"{os.sep}{name}{os.sep}" in file for name in _INSTALLED)
+    return not file.startswith(_STANDARD) and not is_installed(file)
+
+
+def is_installed(file: str) -> bool:
+    """Whether an installer has put the file in its place: in an environment, or as with `pip install --target`."""
+    if any(f"{os.sep}{name}{os.sep}" in file for name in _INSTALLED):
+        return True
+    return any(file in _recorded_files(entry) for entry in sys.path)
+
+
+def target_records() -> list[Path]:
+    """Return one RECORD file for each folder on `sys.path` that has installed packages but is no environment's."""
+    folders = [Path(entry).absolute() for entry in sys.path if _is_own(f"{entry}{os.sep}")]
+    return [record for folder in dict.fromkeys(folders) for record in _records(folder)[:1]]
+
+
+def _records(directory: Path) -> list[Path]:
+    if not os.access(directory, os.R_OK | os.X_OK):
+        return []
+    return sorted(record for record in directory.glob("*.dist-info/RECORD") if os.access(record, os.R_OK))
+
+
+@cache
+def _recorded_files(entry: str) -> frozenset[str]:
+    """Return the modules that were installed into an entry of `sys.path`. An editable install records none."""
+    directory = Path(entry).absolute()
+    spellings = {directory, directory.resolve()}
+    files = set[str]()
+    for record in () if directory.name in _INSTALLED else _records(directory):
+        rows = csv.reader(record.read_text(errors="replace").splitlines())
+        modules = [row[0] for row in rows if row and row[0].endswith(".py")]
+        files.update(str(folder / module) for folder in spellings for module in modules)
+    return frozenset(files)
 
 
 def _first_read(path: Path, spec: object) -> bytes:

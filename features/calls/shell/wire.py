@@ -74,8 +74,6 @@ SCRIPT_MARK = "__mesos_actor_script__"
 """A key in the pickled globals of the functions of the submitter's script."""
 CALLS = "calls"
 """Directory of large calls in the sandbox."""
-MODULES = "modules"
-"""Directory of the submitter's own modules in the sandbox, with one directory for each version."""
 
 
 class WorkerSettings(msgspec.Struct, frozen=True):
@@ -127,10 +125,6 @@ class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
     pickled: bytes = b""
     size_bytes: int = 0
     """Size of a pickled call that is not sent inline. The worker requests it."""
-    modules: str = ""
-    """Identifies the version of the submitter's modules; empty if there are none."""
-    modules_bytes: int = 0
-    """Size of the module archive. A worker that lacks it requests it."""
     arguments: bytes = b""
     """Pickled positional and keyword arguments that replace those in `pickled`."""
     lease: bool = False
@@ -141,11 +135,11 @@ class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Wanted(msgspec.Struct, frozen=True):
-    """A worker's request for part of a call's pickle or module archive."""
+    """A worker's request for part of a call's pickle."""
 
     task_id: str
     what: str
-    """CALLS, MODULES or INITIALIZER."""
+    """CALLS or INITIALIZER."""
     begin_bytes: int
     end_bytes: int
 

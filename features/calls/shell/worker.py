@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import io
 import multiprocessing
 import os
 import queue
@@ -18,7 +17,6 @@ import socket
 import subprocess
 import sys
 import threading
-import zipfile
 from collections.abc import Callable, Sequence
 from functools import partial
 from multiprocessing.connection import Connection, wait
@@ -42,10 +40,10 @@ from ....transport.lane import LaneListener
 from ..lane import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, OVERDUE_S, Payload, Receiver, Reply, Request
 from . import wire
 from .bootstrap import problems
-from .code_cache import CodeCache
 from .output import OutputTail
 from .process import Setup
 from .sharing import Gap, PartCache
+from .unpacking import unpack_modules
 from .wire import CallData, LaneAddress, Piece, Wanted, WorkerSettings, begun_line, call_path, channel_name, framed
 
 LOOK_AGAIN_S = 0.05
@@ -62,12 +60,11 @@ class _Fetch(msgspec.Struct, eq=False):
     what: str
     download: Download
     file: BinaryIO
-    digest: str = ""
     gap: Gap | None = None
 
 
 class CallFiles:
-    """Fetches large calls and the submitter's modules into the sandbox of `executor`, which forwards its callbacks
+    """Fetches large calls into the sandbox of `executor`, which forwards its callbacks
     here. Retries without limit: if the submitter is gone, the call ends with its framework."""
 
     def __init__(self, executor: Executor, sandbox: Path, ready: Ready) -> None:
@@ -77,19 +74,14 @@ class CallFiles:
         self.initializer_bytes = 0
         self._fetches: dict[TaskId, _Fetch] = {}
         self._flow = Flow()
-        self._cache = CodeCache()
         self.parts = PartCache(sandbox)
-        #: The calls whose modules or parts are being fetched for another call on this host.
+        #: The calls whose parts are being fetched for another call on this host.
         self._waiting: dict[TaskId, CallData] = {}
 
     def want(self, task_id: TaskId, call: CallData) -> None:
         """Call `ready` once this call's files are available, which may be immediately."""
         try:
-            is_ready = (
-                self._want_modules(task_id, call)
-                and self._want_initializer(task_id)
-                and self._want_pickle(task_id, call)
-            )
+            is_ready = self._want_initializer(task_id) and self._want_pickle(task_id, call)
         except OSError as error:
             self._ready(task_id, f"the call's files cannot be written: {error}")
             return
@@ -97,21 +89,6 @@ class CallFiles:
             self._ready(task_id, "")
 
     # Each of these returns whether its file is there. If not, it arranges that `want` is called again.
-
-    def _want_modules(self, task_id: TaskId, call: CallData) -> bool:
-        target = modules_path(self._sandbox, call)
-        if not call.modules or target.exists():
-            return True
-
-        archive = self._cache.get(call.modules)
-        if archive is None:
-            self._wait(task_id, call)
-        elif archive:
-            _unpack(archive, target)
-        else:
-            file = (self._sandbox / wire.MODULES / f"{task_id}.zip").open("wb")
-            self._begin(task_id, _Fetch(wire.MODULES, Download(self._flow, 0, call.modules_bytes), file, call.modules))
-        return bool(archive)
 
     def _want_initializer(self, task_id: TaskId) -> bool:
         if not self.initializer_bytes or (self._sandbox / wire.INITIALIZER).exists():
@@ -183,11 +160,7 @@ class CallFiles:
         """Move the file to its final name, under which it is always complete."""
         fetch.file.close()
         call = msgspec.msgpack.decode(self._executor.tasks[task_id].data, type=CallData)
-        if fetch.what == wire.MODULES:
-            self._cache.put(fetch.digest, archive := Path(fetch.file.name).read_bytes())
-            Path(fetch.file.name).unlink()
-            _unpack(archive, modules_path(self._sandbox, call))
-        elif fetch.what == wire.INITIALIZER:
+        if fetch.what == wire.INITIALIZER:
             Path(fetch.file.name).rename(self._sandbox / wire.INITIALIZER)
         elif fetch.gap is not None:
             self.parts.add(fetch.gap, Path(fetch.file.name))
@@ -211,7 +184,6 @@ class CallFiles:
         if fetch is None:
             return self._waiting.pop(task_id, None) is not None
         fetch.download.close()
-        self._cache.put(fetch.digest, b"")
         fetch.file.close()
         Path(fetch.file.name).unlink(missing_ok=True)
         return True
@@ -219,18 +191,6 @@ class CallFiles:
     def _forget(self, task_id: TaskId) -> _Fetch | None:
         self._executor.cancel_timer(FETCH + task_id)
         return self._fetches.pop(task_id, None)
-
-
-def modules_path(sandbox: Path, call: CallData) -> Path:
-    """The directory of the submitter's modules, as they were for this call."""
-    return sandbox / wire.MODULES / Path(call.modules).name
-
-
-def _unpack(archive: bytes, target: Path) -> None:
-    if not target.exists():  # another call may have fetched the same meanwhile
-        with zipfile.ZipFile(io.BytesIO(archive)) as opened:
-            opened.extractall(made := target.with_suffix(".new"))
-        made.rename(target)
 
 
 _REQUESTS = msgspec.msgpack.Decoder(Request)
@@ -410,7 +370,7 @@ class LeaseReady(NamedTuple):
 
 def prepare(sandbox: Path, slots: int = 1) -> None:
     """Create the files and directories that call processes use."""
-    for name in (wire.RESULTS, wire.CALLS, wire.MODULES):
+    for name in (wire.RESULTS, wire.CALLS):
         (sandbox / name).mkdir(exist_ok=True)
     (sandbox / wire.BEGUN).touch()
     with (sandbox / wire.BEGUN).open("r+b") as lines:
@@ -429,7 +389,6 @@ class CallProcess:
     if the process cannot be started."""
 
     def __init__(self, sandbox: Path, slot: int, settings: WorkerSettings, modules: Path | None) -> None:
-        self.modules = modules
         self._begun = sandbox / wire.BEGUN
         self._slot = slot
         self._reaping = threading.RLock()
@@ -534,6 +493,7 @@ class CallableExecutor(Executor):
         self.files = CallFiles(self, sandbox, self._on_ready)
         self.settings = WorkerSettings((0, 0), 1)
         self.refusal = ""
+        self.modules: Path | None = None
         self.calls: queue.SimpleQueue[tuple[TaskId, bytes, Sequence[int]]] = queue.SimpleQueue()
         self.slots = 0
         self.closing = False
@@ -573,6 +533,12 @@ class CallableExecutor(Executor):
         if self.closing:
             self.update(task.task_id, TaskState.FAILED, "the worker is ending")
             return
+        try:
+            self.modules = self.modules or unpack_modules(self.sandbox)
+        except OSError as error:
+            self.on_posted(CallOutcome(task.task_id, b"", f"the program's own modules cannot be unpacked: {error}"))
+            return
+
         call = msgspec.msgpack.decode(task.data, type=CallData)
         if not call.lease:
             self.set_timer(task.task_id, TELL_RUNNING_AFTER_S)
@@ -711,14 +677,9 @@ class CallableExecutor(Executor):
     ) -> tuple[CallProcess | None, CallOutcome]:
         """Run a call in `process`, or in a new process if it is None or has exited."""
         line = ""
-        call = msgspec.msgpack.decode(data, type=CallData)
-        modules = modules_path(self.sandbox, call) if call.modules else None
-        if process is not None and process.modules != modules:
-            process.close()
-            process = None
         for _ in range(MAX_FALSE_STARTS):
             try:
-                process = process or self.start(self.sandbox, slot, self.settings, modules)
+                process = process or self.start(self.sandbox, slot, self.settings, self.modules)
             except OSError as error:
                 return None, CallOutcome(task_id, b"", f"no process can be started for the call: {error}")
             with self.lock:

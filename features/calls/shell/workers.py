@@ -19,6 +19,7 @@ from ....protocol.errors import LocalError
 from ....protocol.ids import AgentId, ExecutorId
 from ....protocol.messages.values import ExecutorInfo, Status
 from ....protocol.resources.bundle import Resources
+from ..environment import with_modules
 from ..lane import Request
 from .state import Worker, is_leaving
 from .wire import ADDRESS, RELAYED, RETIRE, LaneAddress
@@ -153,6 +154,7 @@ class Workers:
         self._links = links
         self._by_agent: dict[AgentId, dict[ExecutorId, Worker]] = {}
         self._made = 0
+        self._workdir = ""
         self.draining: set[AgentId] = set()
 
     def __bool__(self) -> bool:
@@ -171,8 +173,14 @@ class Workers:
         self._pattern = replace(self._pattern, command=replace(self._pattern.command, credential=True))
         return True
 
+    def use_modules(self, workdir: str) -> None:
+        """Give new workers the modules that are stored as `workdir`, and retire the workers that have others."""
+        if workdir != self._workdir:
+            self._workdir = workdir
+            self._pattern = replace(self._pattern, command=with_modules(self._pattern.command, workdir))
+
     def _is_outdated(self, worker: Worker) -> bool:
-        return worker.info.command.credential != self._pattern.command.credential
+        return worker.info.command != self._pattern.command
 
     def with_free_slot(self, agent_id: AgentId, free: Resources) -> tuple[Worker | None, Resources]:
         """Return a worker with a free slot and the rest of `free`, less the overhead of the worker if it is new."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -23,13 +24,16 @@ from ....runtime.credentials import Masters, credentials
 from ....runtime.logs import Log
 from ....runtime.session import client_session
 from ....transport.routing.routes import Routes, relay_pass
+from ...calls.lane import digest_of
 from ...calls.shell.environments import Packages, describe_environment
 from ...calls.shell.handles import UNFINISHED, ClusterHandle
+from ...calls.shell.module_store import RENEW_S, store_modules
 from ...calls.shell.modules import OwnModules
 from ...calls.shell.output import ActorOutput
 from ...jobs.shell.watchdog import Watchdog
 from ..api import Actor, Answer, Handler, Ref, checked_name
 from ..client import Client, ClientActor, ClientCallbacks
+from ..cluster import Packed
 from ..frames import Outcome, Stop
 from ..supervisor import ActorSupervisor, NamespaceSpec
 from .links import WorkerLinks
@@ -93,7 +97,9 @@ class Cluster(ThreadedCluster):
         self._masters, self._keys = credentials(masters, key_dir, insecure, self._log)
         named = ",".join(map(name_of, self._masters))
         self._watchdog = Watchdog(Connection(named, key_dir, insecure), self._log)
+        self._connection = Connection(named, key_dir, insecure, timeout_s)
         self._modules = OwnModules()
+        self._sent = _SentModules("", "", 0.0)
         self._links = WorkerLinks(self._on_frame, self._warn, Routes(self._masters, relay_pass(self._keys)))
         self._callbacks = ClientCallbacks(self.identity, self._links, failover_timeout_s)
         self._client = self._callbacks.client
@@ -131,10 +137,26 @@ class Cluster(ThreadedCluster):
     def _end_thread(self) -> None:
         self._callbacks.post(StopRequest())
 
-    def _pack(self, kind: type[Actor]) -> tuple[bytes, str]:
+    def _pack(self, kind: type[Actor]) -> Packed:
         from .packing import pack  # a program that only calls actors needs no pickler
 
-        return pack(kind, self._modules)
+        self._check_open()
+        archive, name = self._modules.archive()
+        code = pack(kind, archive.read(0, archive.size_bytes))
+
+        sent = self._sent
+        now_s = time.time()  # unlike the monotonic clock, this counts a laptop's sleep
+        if name != sent.name or abs(now_s - sent.at_s) > RENEW_S:
+            workdir = store_modules(self._connection, self._role, archive) if name else ""
+            sent = self._sent = _SentModules(name, workdir, now_s)
+        return Packed(code, digest_of(name.encode() + bytes(Path.cwd()))[:32], sent.workdir)
+
+
+@dataclass(frozen=True)
+class _SentModules:
+    name: str
+    workdir: str
+    at_s: float
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ from ....protocol.task_state import TaskState
 from ....runtime.logs import Log
 from ..api import Actor
 from ..client import Client, OnAnswer
-from ..cluster import ClassTable
+from ..cluster import ClassTable, Packed
 from ..directory import Directory
 from ..frames import Assignment, Delegate, FromWorker, LaneAddress, Order
 from ..worker import Worker
@@ -65,8 +65,8 @@ class InProcessCluster(ThreadedCluster):
     def _end_thread(self) -> None:
         self._node.end(None)
 
-    def _pack(self, kind: type[Actor]) -> tuple[bytes, str]:
-        return self._classes.code_of(kind), ""
+    def _pack(self, kind: type[Actor]) -> Packed:
+        return Packed(self._classes.code_of(kind))
 
 
 class _Node(ThreadPlatform):

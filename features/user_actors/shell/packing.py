@@ -1,9 +1,8 @@
-"""Packs an actor's class for workers: the program's own modules as source, and what they cannot import by value."""
+"""Pickles an actor's class for workers: by name if they can import it, and otherwise by value."""
 
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import io
 import pickle
 import re
@@ -18,14 +17,12 @@ import cloudpickle
 import msgspec
 
 from ....protocol.errors import InvalidInput
-from ...calls.shell.modules import OwnModules
+from ...calls.shell.modules import is_installed
 from ...calls.shell.pickling import CallPickler
 from ..api import Actor, Ref
 from ..frames import MAX_RECORD_BYTES, Code
 
 _NAMES = re.compile(r"[^\W\d]\w*").findall
-MAX_ARCHIVE_BYTES = MAX_RECORD_BYTES // 2
-"""Of a program with more modules, such as a large test suite, only those that the class's module imports are sent."""
 _REGISTRY_LOCK = threading.Lock()
 
 
@@ -59,28 +56,25 @@ class _Pickler(CallPickler):
         return module in self._by_value or module not in sys.modules
 
 
-def pack(kind: type[Actor], modules: OwnModules) -> tuple[bytes, str]:
-    """Return an encoded `Code`, and the digest of its modules and working directory. Raises InvalidInput."""
-    module = sys.modules.get(kind.__module__)
-    content, digest = modules.archive()
-    if content.size_bytes > MAX_ARCHIVE_BYTES:
-        content, digest = modules.archive_for(module, MAX_ARCHIVE_BYTES)
-    cwd = bytes(Path.cwd())
-    return _code(kind, content.read(0, content.size_bytes), cwd), hashlib.sha256(digest.encode() + cwd).hexdigest()[:32]
+def pack(kind: type[Actor], archive: bytes) -> bytes:
+    """Return an encoded `Code`, for workers that have the modules in the zip file `archive`. Raises InvalidInput."""
+    files = zipfile.ZipFile(io.BytesIO(archive)).namelist() if archive else []
+    return _code(kind, files, b"", bytes(Path.cwd()))
 
 
-def pack_child(kind: type[Actor], parent: bytes) -> bytes:
-    """Return an encoded `Code` with the modules of the `parent`'s. Raises InvalidInput."""
+def pack_child(kind: type[Actor], parent: bytes, modules: Path | None) -> bytes:
+    """Like `pack`, in the worker of the `parent`'s code, which has the directory `modules`."""
     code = msgspec.msgpack.decode(parent, type=Code)
-    return _code(kind, code.archive, code.cwd)
+    files = [str(path.relative_to(modules)) for path in modules.rglob("*.py")] if modules else []
+    return _code(kind, files, code.archive, code.cwd)
 
 
-def _code(kind: type[Actor], archive: bytes, cwd: bytes) -> bytes:
+def _code(kind: type[Actor], files: list[str], archive: bytes, cwd: bytes) -> bytes:
     module = sys.modules.get(kind.__module__)
     file = io.BytesIO()
     with _REGISTRY_LOCK, contextlib.ExitStack() as registered:
         by_value = {"__main__", *cloudpickle.list_registry_pickle_by_value()}
-        if module is not None and kind.__module__ not in by_value and not _is_importable(module, archive):
+        if module is not None and kind.__module__ not in by_value and not _is_importable(module, files):
             by_value.add(kind.__module__)
             cloudpickle.register_pickle_by_value(module)
             registered.callback(cloudpickle.unregister_pickle_by_value, module)
@@ -97,17 +91,15 @@ def _code(kind: type[Actor], archive: bytes, cwd: bytes) -> bytes:
     code = msgspec.msgpack.encode(Code((sys.version_info[0], sys.version_info[1]), archive, file.getvalue(), cwd))
     if len(code) > MAX_RECORD_BYTES:
         raise InvalidInput(
-            f"{kind.__name__}: has {len(code)} bytes with its globals and the modules beside the script, and at most "
-            f"{MAX_RECORD_BYTES} are stored; install the modules on the agents, and load data in the actor"
+            f"{kind.__name__}: has {len(code)} bytes with its globals, and at most "
+            f"{MAX_RECORD_BYTES} are stored; define the class in a module beside the script, or load data in the actor"
         )
     return code
 
 
-def _is_importable(module: Any, archive: bytes) -> bool:
-    """Whether the module is in the archive, or installed here and thus presumably on the agents."""
-    path = Path(getattr(module, "__file__", None) or "")
-    if module.__name__ == "builtins" or {"site-packages", "dist-packages"} & set(path.parts):
+def _is_importable(module: Any, files: list[str]) -> bool:
+    """Whether the module is among the sent `files`, or installed here and thus presumably on the agents."""
+    if module.__name__ == "builtins" or is_installed(getattr(module, "__file__", None) or ""):
         return True
     stem = module.__name__.replace(".", "/")
-    names = zipfile.ZipFile(io.BytesIO(archive)).namelist() if archive else []
-    return f"{stem}.py" in names or f"{stem}/__init__.py" in names
+    return f"{stem}.py" in files or f"{stem}/__init__.py" in files

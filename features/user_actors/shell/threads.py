@@ -12,7 +12,7 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
-from ..worker import Cache, Worker
+from ..worker import Worker
 
 
 def make_array(dtype: str, shape: tuple[int, ...], data: bytes) -> Any:
@@ -35,7 +35,6 @@ class ThreadPlatform:
     """Belongs to the thread that creates it. `post` passes an event to that thread from any other."""
 
     make_array = staticmethod(make_array)
-    code_cache: Cache | None = None
 
     def __init__(self, post: Callable[[Callable[[Worker], None]], None]) -> None:
         self._post = post

@@ -5,13 +5,11 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import gc
-import hashlib
 import io
 import os
 import pickle
 import stat
 import sys
-import zipfile
 from collections.abc import Callable
 from pathlib import Path
 from types import FunctionType, ModuleType
@@ -26,9 +24,10 @@ from ....protocol.ids import Address
 from ....runtime.session import run_executor
 from ....transport.lane import SharedLaneListener
 from ....transport.routing.routes import Routes
+from ...calls.environment import MODULES_FILE
 from ...calls.shell.bootstrap import missing_module_hint, problems
-from ...calls.shell.code_cache import CodeCache
 from ...calls.shell.output import NO_CWD, OutputTail, print_by_line
+from ...calls.shell.unpacking import unpack_modules
 from ..api import Actor
 from ..frames import MAX_FRAME_BYTES, Assignment, Code, LaneAddress
 from ..worker import ActorExecutor, Worker
@@ -45,10 +44,10 @@ def load(data: bytes, sandbox: Path) -> type[Actor]:
     if code.python != sys.version_info[:2]:
         theirs, ours = (".".join(map(str, version)) for version in (code.python, sys.version_info[:2]))
         raise ConfigError(f"the actor was spawned by Python {theirs}, and this agent runs {ours}; spawn it with {ours}")
-    directory = sandbox / "modules" / hashlib.sha256(code.archive).hexdigest()[:16]
-    if code.archive and str(directory) not in sys.path:
-        with zipfile.ZipFile(io.BytesIO(code.archive)) as archive:
-            archive.extractall(directory)
+    if code.archive and unpack_modules(sandbox) is None:
+        (sandbox / MODULES_FILE).write_bytes(code.archive)
+    directory = unpack_modules(sandbox)
+    if directory is not None and str(directory) not in sys.path:
         sys.path.insert(0, str(directory))
     unpickler = pickle.Unpickler(io.BytesIO(code.pickles))  # noqa: S301 - the code that the task is to run
     kind: type[Actor] = unpickler.load()
@@ -83,7 +82,6 @@ class WorkerPlatform(ThreadPlatform):
         routes = Routes(tuple(map(Address, masters)), word)
         self._links = WorkerLinks(lambda frame: post(lambda worker: worker.on_reply(frame)), self.log, routes)
         self._sandbox = Path.cwd()
-        self.code_cache = CodeCache()
         self._output = OutputTail(self._sandbox)
         self._cwd = b""
         self.send = self._links.send
@@ -127,7 +125,7 @@ class WorkerPlatform(ThreadPlatform):
     def pack(self, kind: type[Actor]) -> bytes:
         from .packing import pack_child  # only a parent needs a pickler
 
-        return pack_child(kind, self._code)
+        return pack_child(kind, self._code, unpack_modules(self._sandbox))
 
     def close(self) -> None:
         super().close()

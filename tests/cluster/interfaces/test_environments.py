@@ -2,16 +2,18 @@
 
 import fcntl
 import json
+import random
 import site
 import subprocess
 import sys
 import venv
+import zipfile
 from pathlib import Path
 
 import pytest
 
 from mesos_actor.features.calls.shell.caches import directory_of
-from tests.cluster.real_cluster import LIMIT_S, Cluster
+from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 from tests.features.calls.shell.wheels import write_wheel
 
 CALL = """
@@ -30,6 +32,32 @@ with mesos_actor.Cluster(namespace="packages", packages=sys.argv[1:], show_outpu
     node = cluster.spawn(Node, restart="temporary")
     print(node.ask(Node.ask_child).result())
     node.ask(Node.answer, "jinja2").result()
+"""
+OWN_CODE = """
+import os, pathlib, sys, mesos_actor
+sys.path.append(os.path.abspath("target"))
+import lab, solver
+def look():
+    secret = pathlib.Path(os.environ["MESOS_ACTOR_SECRETS"], "token").read_text()
+    with mesos_actor.ClusterExecutor(cpus=0.1, mem_mb=64) as inner:
+        return f"{inner.submit(lab.size).result()} {secret} {pathlib.Path(solver.__file__).parent.name}"
+class Model(mesos_actor.Actor):
+    async def look(self) -> str:
+        return await self.run_blocking(look)
+    async def ask_child(self) -> int:
+        return await (await self.spawn(Model)).ask("size")
+    def size(self) -> int:
+        return lab.size()
+rights = dict(secrets=["token"], credential=True, cpus=0.1, mem_mb=128)
+with mesos_actor.ClusterExecutor(**rights) as pool:
+    print(pool.submit(look).result())
+with mesos_actor.Cluster() as cluster:
+    print(cluster.spawn(Model, name="model", detached=True, **rights).ask("look").result())
+"""
+LATER = """
+import mesos_actor
+with mesos_actor.Cluster() as cluster:
+    print(cluster.lookup("model").ask("ask_child").result())
 """
 
 
@@ -85,3 +113,24 @@ def test_a_command_gets_the_packages_of_a_file(shared: Cluster, tmp_path: Path, 
     command = ("python", "-c", "import solver; print(solver.ANSWER)")
     done = ran(shared, tmp_path, sys.executable, "-m", "mesos_actor", "run", *options, "--", *command)
     assert done.stdout == "42\n", done.stderr
+
+
+def test_calls_and_actors_get_the_same_code_and_rights(bare: Cluster, tmp_path: Path) -> None:
+    bare.start_master()
+    bare.start_agent()
+    set_secret = [sys.executable, "-m", "mesos_actor", "secret", "set", "token"]
+    subprocess.run(set_secret, input=b"sesame", env=bare.environment(), check=True)
+    with zipfile.ZipFile(write_wheel(tmp_path)) as wheel:
+        wheel.extractall(tmp_path / "target")
+    (tmp_path / "target/solver-1.dist-info/RECORD").write_text("solver.py,,")
+    (tmp_path / "lab").mkdir()
+    (tmp_path / "lab/table").write_bytes(random.Random(0).randbytes(2_000_000))
+    (tmp_path / "lab/__init__.py").write_text("import os\ndef size(): return os.path.getsize(__path__[0] + '/table')")
+
+    done = ran(bare, tmp_path, sys.executable, "-c", OWN_CODE)
+    assert done.stdout.splitlines() == ["2000000 sesame target"] * 2, done.stderr
+
+    (tmp_path / "lab/table").unlink()
+    done = ran(bare, tmp_path, sys.executable, "-c", LATER)
+    assert done.stdout == "2000000\n", done.stderr
+    until(lambda: "mesos-actor/workdirs" in str(bare.rows("frameworks")), "the job names its modules")

@@ -24,6 +24,7 @@ from mesos_actor.protocol.ids import (
     UpdateId,
 )
 from mesos_actor.protocol.messages.clients import Query, QueryResult
+from mesos_actor.protocol.messages.containers import SendWorkdir
 from mesos_actor.protocol.messages.scheduler import (
     Accept,
     Offers,
@@ -83,6 +84,10 @@ class InstantCluster(Actor):
     @handles(Query)
     def on_query(self, ctx: Context, sender: Address, message: Query) -> None:
         ctx.send(sender, QueryResult(message.operation_id, rows=()))
+
+    @handles(SendWorkdir)
+    def on_workdir(self, ctx: Context, sender: Address, message: SendWorkdir) -> None:
+        ctx.send(sender, OperationResult(message.operation_id, True, reason="exists", data=message.workdir.encode()))
 
     @handles(Revive)
     def on_revive(self, ctx: Context, sender: Address, message: Revive) -> None:

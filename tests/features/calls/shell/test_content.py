@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.features.calls.shell import content as call_content
 from mesos_actor.features.calls.shell.content import CallContent, Content
-from mesos_actor.features.calls.shell.wire import CALLS, INLINE_CALL_BYTES, MODULES, PIECE, CallData, Piece, Wanted
+from mesos_actor.features.calls.shell.wire import CALLS, INLINE_CALL_BYTES, PIECE, CallData, Piece, Wanted
 from mesos_actor.protocol.flow import PIECE_BYTES
 
 
@@ -27,7 +27,7 @@ def test_short_calls_travel_with_their_tasks_and_long_ones_apart() -> None:
 
     assert short == CallData(pickled=b"abc")
     assert len(long.data) < 100
-    assert msgspec.msgpack.decode(long.data, type=CallData) == CallData(b"", INLINE_CALL_BYTES + 1, "name", 3)
+    assert msgspec.msgpack.decode(long.data, type=CallData) == CallData(b"", INLINE_CALL_BYTES + 1)
 
 
 def test_a_question_is_answered_in_pieces_up_to_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -41,5 +41,4 @@ def test_a_question_is_answered_in_pieces_up_to_a_bound(monkeypatch: pytest.Monk
         return [(piece.what, piece.offset_bytes, len(piece.data)) for piece in pieces]
 
     assert answers(CALLS, 5, 1 << 40) == [(CALLS, 5, PIECE_BYTES), (CALLS, 5 + PIECE_BYTES, 10)]
-    assert answers(MODULES, 0, 99) == [(MODULES, 0, 3)]
     assert answers(CALLS, 1 << 40, 1 << 41) == answers(CALLS, 9, 3) == []

@@ -16,6 +16,7 @@ from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.features.calls.shell import framework as callable_framework
 from mesos_actor.features.calls.shell.content import CallContent, Content
 from mesos_actor.features.calls.shell.framework import MAX_STARTS, CallableFramework, Cancelled, Closing, Submitted
+from mesos_actor.features.calls.shell.module_store import MAX_ATTEMPTS, RENEW_S, ModulesSent, StoredModules
 from mesos_actor.features.calls.shell.reads import MAX_READS
 from mesos_actor.features.calls.shell.wire import (
     BEGUN,
@@ -200,6 +201,43 @@ def test_no_offers_are_taken_while_no_call_waits() -> None:
     assert task.data == call(b"call1").data
     assert len(sent(bench.submit(2), Revive)) == 1
     assert len(sent(bench.submit(3), Revive)) == 0
+
+
+def submit_with_modules(bench: Bench, *names: str) -> list[str]:
+    """Submit a call for each archive's name. Returns the list to which each sending of an archive is added."""
+    sendings: list[str] = []
+    bench.framework.modules = StoredModules(lambda name, _archive: sendings.append(name))
+    bench.post(*(Submitted(number, CallContent(Content([b"call"]), name=name)) for number, name in enumerate(names)))
+    return sendings
+
+
+def test_a_call_runs_in_a_worker_with_its_modules_once_the_masters_have_them() -> None:
+    bench = Bench(slots=4)
+    sendings = submit_with_modules(bench, "old", "old", "new", "new")
+    assert bench.offer() == []
+
+    assert sent(bench.post(ModulesSent("old", "1")), Revive)
+    tasks = bench.offer()
+    assert sent(bench.post(ModulesSent("new", "2")), Revive)
+    tasks += bench.offer(cpus=1.5)
+    fetched = [uri.path for task in tasks if task.executor for uri in task.executor.command.uris]
+    assert fetched == ["workdir:1", "workdir:1", "workdir:2"]
+
+    bench.ctx.now_us += round((RENEW_S + 1) * 1e6)
+    assert bench.offer() == []
+    assert sendings == ["old", "new", "new"]
+
+
+@pytest.mark.parametrize("attempts", [1, MAX_ATTEMPTS])
+def test_only_the_calls_fail_whose_modules_cannot_be_stored(attempts: int) -> None:
+    bench = Bench()
+    sendings = submit_with_modules(bench, "large", "")
+    for _ in range(attempts):
+        bench.post(ModulesSent("large", error="no room", may_retry=attempts > 1))
+
+    assert len(sendings) == attempts
+    assert bench.settled == {0: (b"", "the call's code cannot be sent: no room")}
+    assert len(bench.offer()) == 1
 
 
 def test_calls_fill_an_offer_with_a_worker_for_each_slot() -> None:

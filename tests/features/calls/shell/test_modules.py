@@ -92,7 +92,7 @@ def test_a_program_without_modules_of_its_own_sends_none(program: Path, monkeypa
 def test_modules_past_the_bound_are_refused_by_name(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(call_modules, "MAX_MODULES_BYTES", 10)
 
-    with pytest.raises(InvalidInput, match="at most 10 travel with a call; install them"):
+    with pytest.raises(InvalidInput, match="at most 10 are sent; install them"):
         OwnModules().archive()
 
 
@@ -108,3 +108,12 @@ def test_renamed_and_namespace_packages_travel_whole(
     monkeypatch.setitem(sys.modules, "units_alias", imported)
 
     assert {one for one in names(OwnModules()) if "units" in one} == {f"units/{one}" for one in own}
+
+
+def test_what_was_installed_beside_the_programs_modules_stays(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (program / "other-1.dist-info").mkdir()
+    installed = ["loaded.py", "package/__init__.py", "package/beside.py", "package/sub/deep.py"]
+    (program / "other-1.dist-info/RECORD").write_text("".join(f"{name},,\n" for name in installed))
+    monkeypatch.syspath_prepend(program)
+
+    assert names(OwnModules()) == ["helper.py"]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import io
 import multiprocessing
 import os
 import pickle
@@ -11,7 +10,6 @@ import random
 import signal
 import sys
 import threading
-import zipfile
 from collections import deque
 from collections.abc import Sequence
 from pathlib import Path
@@ -24,8 +22,8 @@ import pytest
 
 from mesos_actor.actors.actor import Context, Send, SetTimer, Stop
 from mesos_actor.actors.executor import ExecutorActor
-from mesos_actor.features.calls.lane import Request, digest_of
-from mesos_actor.features.calls.shell import code_cache, sharing
+from mesos_actor.features.calls.lane import Request
+from mesos_actor.features.calls.shell import sharing
 from mesos_actor.features.calls.shell.content import CallContent, Content
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
@@ -35,7 +33,6 @@ from mesos_actor.features.calls.shell.wire import (
     FAILURE,
     FILE,
     FORGET,
-    MODULES,
     VALUE,
     WRONG_PYTHON,
     FileNote,
@@ -77,7 +74,6 @@ class CalledHere(CallProcess):
 
     def __init__(self, sandbox: Path, slot: int, settings: WorkerSettings, modules: Path | None) -> None:
         self.sandbox = sandbox
-        self.modules = modules
         self.settings = settings
         self.ending = ""
 
@@ -297,31 +293,6 @@ def test_a_slot_waits_for_the_parts_that_another_fetches(tmp_path: Path, is_kill
         asked = answer(worker, content, asked)
 
     assert value(worker.result()) == hash((data,))
-
-
-def test_the_submitters_modules_are_fetched_once_for_a_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("code", "other"):
-        (tmp_path / name).mkdir(0o700)
-    monkeypatch.setattr(code_cache, "cache_directory", tmp_path.joinpath)
-    other = Worker(tmp_path / "other", WorkerSettings(PYTHON, 1))
-    worker = Worker(tmp_path, WorkerSettings(PYTHON, 1))
-    archive = io.BytesIO()
-    with zipfile.ZipFile(archive, "w") as opened_archive:
-        opened_archive.writestr("own/part.py", "x = 1")
-    digest = digest_of(archive.getvalue())
-    content = CallContent(Content([cloudpickle.dumps((abs, (-1,), {}))]), Content([archive.getvalue()]), digest)
-
-    asked = questions(worker.give("t1", content))
-    assert [one.what for one in asked] == [MODULES]
-    assert questions(other.give("t3", content)) == []
-    assert answer(worker, content, asked) == []
-    assert worker.result().state is TaskState.FINISHED
-
-    assert (tmp_path / MODULES / digest / "own" / "part.py").read_text() == "x = 1"
-    other.driver.call(other.ctx, "on_timer", "fetch/t3")
-    assert other.result().state is TaskState.FINISHED
-    assert questions(worker.give("t2", content)) == []
-    assert worker.result().state is TaskState.FINISHED
 
 
 @pytest.mark.parametrize("ending", [KillExecutorTask(TaskId("t1"), 5_000), ShutdownYourself(5_000)])

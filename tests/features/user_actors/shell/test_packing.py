@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import subprocess
 import sys
 from pathlib import Path
@@ -11,14 +10,12 @@ from typing import Any
 import pytest
 
 from mesos_actor import InProcessCluster
-from mesos_actor.features.calls.shell.modules import OwnModules
-from mesos_actor.features.user_actors.frames import MAX_RECORD_BYTES
 from mesos_actor.features.user_actors.shell.packing import pack
 from mesos_actor.features.user_actors.shell.worker import load
 
 SCRIPT = """
 from __future__ import annotations
-import dataclasses, pathlib, msgspec, mesos_actor
+import dataclasses, pathlib, sys, msgspec, mesos_actor
 from mesos_actor.features.calls.shell.modules import OwnModules
 from mesos_actor.features.user_actors.shell.packing import pack
 from beside import Label
@@ -47,10 +44,16 @@ class UsesRef(mesos_actor.Actor):
 
 with mesos_actor.InProcessCluster() as cluster:
     good = cluster.spawn(Good)
-    pathlib.Path("code").write_bytes(pack(Good, OwnModules())[0])
+    archive = OwnModules().archive()[0].read(0, 1 << 20)
+    code = msgspec.msgpack.decode(pack(Good, archive))
+    if sys.argv[1] == "0.4.0":
+        code["archive"] = archive
+    else:
+        pathlib.Path("sandbox/.modules.zip").write_bytes(archive)
+    pathlib.Path("code").write_bytes(msgspec.msgpack.encode(code))
     for kind in (UsesStruct, UsesRef):
         try:
-            pack(kind, OwnModules())
+            pack(kind, archive)
         except mesos_actor.InvalidInput as error:
             print(error)
 """
@@ -69,12 +72,13 @@ def printed(directory: Path, *arguments: str) -> list[str]:
 
 
 @pytest.mark.slow
-def test_a_scripts_class_is_loaded_elsewhere_or_refused_with_the_fix(tmp_path: Path) -> None:
+@pytest.mark.parametrize("spawner", ["this release", "0.4.0"])
+def test_a_scripts_class_is_loaded_elsewhere_or_refused_with_the_fix(tmp_path: Path, spawner: str) -> None:
     (tmp_path / "beside.py").write_text("import msgspec\nclass Label(msgspec.Struct):\n    text: str\n")
     (tmp_path / "script.py").write_text(SCRIPT)
     (tmp_path / "sandbox").mkdir()
 
-    struct, reference = printed(tmp_path, "script.py")
+    struct, reference = printed(tmp_path, "script.py", spawner)
 
     assert "Local: a msgspec.Struct of __main__ cannot be sent; define it in a module" in struct
     assert "cannot be pickled); pass references as arguments" in reference
@@ -95,30 +99,7 @@ class Teller(mesos_actor.Actor):
 def test_a_class_from_exec_keeps_the_types_of_its_annotations(names: dict[str, Any], tmp_path: Path) -> None:
     scope = dict(names)
     exec(CELL, scope)  # noqa: S102 - as a notebook does
-    loaded = load(pack(scope["Teller"], OwnModules())[0], tmp_path)
+    loaded = load(pack(scope["Teller"], b""), tmp_path)
 
     with InProcessCluster() as cluster:
         assert cluster.spawn(loaded).ask("kind", "1.5").result() == "Decimal"
-
-
-@pytest.mark.slow
-def test_of_a_large_program_only_what_the_class_imports_is_sent(tmp_path: Path) -> None:
-    sources = {
-        "unrelated.py": f"NOISE = {random.Random(0).randbytes(MAX_RECORD_BYTES).hex()!r}",
-        "shop/__init__.py": "import prices",
-        "prices.py": "",
-        "words.py": "ARRIVED = 'arrived'",
-        "shop/till.py": "import mesos_actor\nclass Till(mesos_actor.Actor):\n"
-        "    def first(self, _outer):\n        import words\n        return words.ARRIVED",
-        "script.py": "import pathlib, unrelated, shop.till\n"
-        "from mesos_actor.features.user_actors.shell.packing import OwnModules, pack\n"
-        "pathlib.Path('code').write_bytes(pack(shop.till.Till, OwnModules())[0])",
-    }
-    for directory in ("shop", "sandbox"):
-        (tmp_path / directory).mkdir()
-    for name, text in sources.items():
-        (tmp_path / name).write_text(text)
-
-    printed(tmp_path, "script.py")
-
-    assert printed(tmp_path / "sandbox", "-c", WORKER) == ["arrived"]

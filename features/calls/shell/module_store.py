@@ -1,0 +1,114 @@
+"""Stores the archive of a program's own modules on the masters, as a workdir.
+
+That is the one way in which modules reach the workers of calls and of actors. A worker's command names the workdir
+(`with_modules`), its agent fetches the archive through the host's cache, and the worker unpacks it (`unpack_modules`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import threading
+import time
+from collections.abc import Callable
+from io import BufferedRandom
+from typing import NamedTuple
+
+from ....actors.framework import Framework
+from ....protocol.errors import InvalidInput, LocalError, MesosActorError, Unavailable
+from ....protocol.validation.workdirs import WorkdirName
+from ....runtime.connection import Connection
+from .content import Content
+
+RENEW_S = 600.0
+"""The masters keep a workdir that no job names for half an hour after it was last sent. So a program that still needs
+its modules sends them again after this time, which costs one question."""
+MAX_ATTEMPTS = 10
+"""Calls fail after so many attempts in a row to send their modules while a master leads."""
+RETRY_S = 1.0
+
+
+class _Archive(NamedTuple):
+    data: bytes
+
+    def pack(self, file: BufferedRandom) -> WorkdirName:
+        file.write(self.data)
+        return WorkdirName(hashlib.sha256(self.data).hexdigest(), len(self.data))
+
+
+def store_modules(cluster: Connection, role: str, archive: Content) -> str:
+    """Send the archive unless the masters have it, and return its workdir's name. Raises InvalidInput, Unavailable."""
+    from ...results.shell.sending import send_folder  # many programs have no modules of their own
+
+    try:
+        return send_folder(cluster, role, _Archive(archive.read(0, archive.size_bytes)))
+    except InvalidInput as error:
+        raise InvalidInput(f"the program's own modules: {str(error).removeprefix('workdir: ')}") from None
+
+
+class ModulesSent(NamedTuple):
+    """Posted: the attempt to store the archive `name` has ended with a `workdir`, or with an `error`."""
+
+    name: str
+    workdir: str = ""
+    error: str = ""
+    may_retry: bool = False
+
+
+def send_in_thread(cluster: Connection, framework: Framework, name: str, archive: Content) -> None:
+    """Start `store_modules` for the role of `framework`, which is posted `ModulesSent`."""
+
+    def send() -> None:
+        try:
+            sent = ModulesSent(name, store_modules(cluster, framework.roles[0], archive))
+        except Unavailable as error:
+            time.sleep(RETRY_S)
+            sent = ModulesSent(name, error=str(error), may_retry=True)
+        except (MesosActorError, OSError, RuntimeError) as error:
+            sent = ModulesSent(name, error=str(error))
+        with contextlib.suppress(LocalError):  # the run is over
+            framework.post(sent)
+
+    try:
+        threading.Thread(target=send, name="mesos-actor-modules", daemon=True).start()
+    except RuntimeError:  # Python 3.12 starts no thread once the script has ended, but its calls must still run
+        send()
+
+
+class StoredModules:
+    """Which archives the masters have, for the scheduler of calls. Pure: `send` starts a sending."""
+
+    def __init__(self, send: Callable[[str, Content], None]) -> None:
+        self._send = send
+        #: An archive's name -> its workdir.
+        self.workdirs: dict[str, str] = {}
+        self._renew_at_s = 0.0
+        self._is_sending = False
+        self._failures = 0
+
+    def request(self, name: str, archive: Content, now_s: float) -> None:
+        """Send the archive, unless it was sent recently or a sending is under way."""
+        if now_s >= self._renew_at_s:
+            self._renew_at_s = now_s + RENEW_S
+            self.workdirs.clear()
+        if name not in self.workdirs and not self._is_sending:
+            self._is_sending = True
+            self._send(name, archive)
+
+    def apply_result(self, sent: ModulesSent) -> str:
+        """Return why the calls that need this archive must fail; empty if they need not."""
+        self._is_sending = False
+        self._failures += 1
+        if sent.may_retry and self._failures < MAX_ATTEMPTS:
+            return ""
+
+        self._failures = 0
+        if sent.workdir:
+            self.workdirs[sent.name] = sent.workdir
+            return ""
+        return f"the call's code cannot be sent: {sent.error}"
+
+    def forget(self) -> None:
+        """Start anew after an outage, during which the masters may have dropped any archive."""
+        self.workdirs.clear()
+        self._failures = 0

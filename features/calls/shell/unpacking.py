@@ -1,0 +1,19 @@
+"""A worker of calls or of actors unpacks its program's own modules; see module_store.py."""
+
+from __future__ import annotations
+
+import zipfile
+from pathlib import Path
+
+from ..environment import MODULES_FILE
+
+
+def unpack_modules(sandbox: Path) -> Path | None:
+    """Return the directory of the modules, which the first call fills; None if the worker has none. Raises OSError."""
+    directory = sandbox / "modules"
+    archive = sandbox / MODULES_FILE
+    if archive.exists():
+        with zipfile.ZipFile(archive) as opened:
+            opened.extractall(directory)
+        archive.unlink()
+    return directory if directory.exists() else None

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import TYPE_CHECKING
 
+from ....actors.file_cursor import dropped_text, truncated_text
 from ....protocol.errors import MesosActorError, Unavailable
 from ....protocol.messages.history import REQUEUED
 from ....protocol.resources.text import printable_text
@@ -16,7 +18,6 @@ from ....runtime.progress import tell
 from ...jobs.shell.names import find_job
 from ...jobs.shell.tasks import JobTarget, chosen_tasks, latest_attempts, newest_tasks, tasks_of
 from ...jobs.summary import has_ended, instance_of, kind_of
-from .copying import read_pieces
 
 if TYPE_CHECKING:
     from ....protocol.rows.tasks import TaskRow
@@ -35,9 +36,14 @@ def _key_of(task: TaskRow) -> tuple[str, str]:
     return task["framework_id"], task["task_id"]
 
 
+def _sandbox_of(task: TaskRow) -> tuple[str, str]:
+    """The tasks of one executor, such as the calls of a worker, share a sandbox and thus their output."""
+    return task["agent_id"], task["container_id"]
+
+
 class LogReader:
     """Reads the files `paths` in the target's sandboxes, and passes each piece to `on_data` after its path. With
-    several tasks, each line begins with its task's id."""
+    several tasks, each line begins with its task's id, or for calls with their worker's."""
 
     def __init__(
         self,
@@ -55,6 +61,8 @@ class LogReader:
         self._has_prefixes = False
         #: The hosts that do not answer, so that each is waited for once.
         self._silent: set[str] = set()
+        #: How far each file of a sandbox was read.
+        self._offsets_bytes: dict[tuple[str, str, str], int] = {}
         self.has_output = False
         self.is_complete = True
 
@@ -74,6 +82,7 @@ class LogReader:
             tell(not_started_text(latest[0]["task_id"]))
 
         tasks = self._wanted(tasks if self._only_failed else latest)
+        tasks = list({_sandbox_of(task): task for task in tasks}.values())
         self._has_prefixes = len(tasks) > 1 or (self._only_failed and not self._target.part)
         for task in tasks:
             for path in self._paths:
@@ -91,10 +100,11 @@ class LogReader:
         wanted = tasks if self._only_failed else latest_attempts(tasks)
         seen = set(map(_key_of, tasks)) - set(map(_key_of, wanted))
         turns = asyncio.Semaphore(MAX_FOLLOWED)
+        readers = defaultdict[tuple[str, str], asyncio.Lock](asyncio.Lock)
         is_last = has_ended(job)
 
         async def follow_task(task: TaskRow, tail: int | None) -> None:
-            async with turns:
+            async with readers[_sandbox_of(task)], turns:
                 await asyncio.gather(*(self._read(task, path, tail, follow=True) for path in self._paths))
 
         following: set[asyncio.Task[None]] = set()
@@ -121,14 +131,14 @@ class LogReader:
         """Read one file. If that fails, say why, and go on with the others."""
         if task["agent_id"] in self._silent:
             return
-        prefix = f"[{printable_text(task['task_id'])}] ".encode() if self._has_prefixes else b""
+        worker = task.get("executor_id") if kind_of(self._target.job) == "calls" else ""
+        prefix = f"[{printable_text(worker or task['task_id'])}] ".encode() if self._has_prefixes else b""
         rest = b""
         try:
             sandbox = SandboxClient(self._client, task)
             if follow:
                 await sandbox.await_start()
-            start = 0 if tail is None else await sandbox.start_of_last(path, tail)
-            async for piece in read_pieces(sandbox, path, start, follow):
+            async for piece in self._unread_pieces(sandbox, task, path, tail, follow):
                 if prefix:
                     *lines, rest = (rest + piece).split(b"\n")
                     if len(rest) > MAX_LINE_BYTES:
@@ -145,6 +155,26 @@ class LogReader:
             tell(str(error))
         if rest:
             self._write(path, prefix + rest + b"\n")
+
+    async def _unread_pieces(
+        self, sandbox: SandboxClient, task: TaskRow, path: str, tail: int | None, follow: bool
+    ) -> AsyncIterator[bytes]:
+        """Yield what no earlier task of the same sandbox has shown of the file, and tell the user of gaps."""
+        file = (*_sandbox_of(task), path)
+        if file not in self._offsets_bytes:
+            self._offsets_bytes[file] = 0 if tail is None else await sandbox.start_of_last(path, tail)
+
+        def on_dropped(size_bytes: int) -> None:
+            self._offsets_bytes[file] += size_bytes
+            tell(dropped_text(sandbox.task_id, path, size_bytes))
+
+        def on_truncated() -> None:
+            self._offsets_bytes[file] = 0
+            tell(truncated_text(sandbox.task_id, path))
+
+        async for piece in sandbox.pieces(path, self._offsets_bytes[file], follow, on_dropped, on_truncated):
+            self._offsets_bytes[file] += len(piece)
+            yield piece
 
     def _write(self, path: str, data: bytes) -> None:
         self._on_data(path, data)

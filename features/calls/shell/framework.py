@@ -436,14 +436,19 @@ class CallableFramework(Framework):
         leases = self.leases
         return len(self.waiting) > len(leases.imminent) and len(self.launched) + leases.count() < self.max_workers
 
+    def _seeks_room(self) -> bool:
+        return self._needs_offers() or (
+            not self._awaits_modules and any(map(self._is_replaceable, self.unreachable_tasks))
+        )
+
     def _revive_if_needed(self) -> None:
-        if self.is_suppressed and self._needs_offers():
+        if self.is_suppressed and self._seeks_room():
             self.is_suppressed = False
             self.revive()
 
     def _suppress_if_idle(self) -> None:
         """Suppress offers while no call is queued, so that other frameworks get them."""
-        if not self._needs_offers() and not self.is_suppressed and self.connected:
+        if not self.is_suppressed and self.connected and not self._seeks_room():
             self.is_suppressed = True
             self.suppress()
 
@@ -466,7 +471,10 @@ class CallableFramework(Framework):
         free = offer.resources
         room = MAX_TASKS_BYTES
         self.cut_short = False
-        while self._needs_offers() and self._prepare_modules():
+        while True:
+            self._replace_unreachable(offer.agent_id, free)
+            if not (self._needs_offers() and self._prepare_modules()):
+                break
             worker, rest = self.workers.with_free_slot(offer.agent_id, free)
             share = rest.take(self.share) if worker is not None else None
             if worker is None or share is None:
@@ -543,16 +551,45 @@ class CallableFramework(Framework):
             self.unreachable_tasks[task_id] = status
             self.set_timer(UNREACHABLE_TIMER + task_id, status.patience_ms / 1_000)
         self._apply_status(status, ended=status.state in TERMINAL or status.state is TaskState.UNKNOWN)
+        self._advance()
 
-    def _give_up_unreachable(self, task_id: str) -> None:
-        """Treat the task as lost, unless its worker still answers, or no master could report its agent's return."""
+    def _is_silent(self, task_id: str) -> bool:
+        """Whether an unreachable task's worker does not answer, while a master could report its agent's return."""
         lease = self.leases.live.get(task_id)
         worker = lease.worker if lease else self.launched[task_id].worker
-        if not self.connected or (worker is not None and self.links.is_up(worker)):
-            self.set_timer(UNREACHABLE_TIMER + task_id, UNREACHABLE_RECHECK_S)
+        return self.connected and not (worker is not None and self.links.is_up(worker))
+
+    def _is_replaceable(self, task_id: str) -> bool:
+        """Whether all calls of an unreachable task may run again, so that none needs to wait for its host."""
+        lease = self.leases.live.get(task_id)
+        calls = [call for call, _, _ in lease.window] if lease else [self.launched[task_id]]
+        return bool(calls) and all(map(self._has_retries, calls)) and self._is_silent(task_id)
+
+    def _has_retries(self, call: Call) -> bool:
+        return call.lost - call.evictions < self.retries
+
+    def _replace_unreachable(self, agent_id: AgentId, free: Resources) -> None:
+        """Queue the calls of one replaceable task again, if `free` has room for a call. Without room they wait on,
+        since their host may yet return with the results."""
+        elsewhere = (task_id for task_id, status in self.unreachable_tasks.items() if status.agent_id != agent_id)
+        task_id = next(filter(self._is_replaceable, elsewhere), None)
+        if task_id is None:
+            return
+        worker, rest = self.workers.with_free_slot(agent_id, free)
+        if worker is not None and rest.take(self.share) is not None:
+            self._give_up_unreachable(task_id)
+
+    def _on_patience_over(self, task_id: str) -> None:
+        if self._is_silent(task_id):
+            self._give_up_unreachable(task_id)
+            self._advance()
         else:
-            self.kill(task_id)
-            self._apply_status(self.unreachable_tasks.pop(task_id), ended=True)
+            self.set_timer(UNREACHABLE_TIMER + task_id, UNREACHABLE_RECHECK_S)
+
+    def _give_up_unreachable(self, task_id: str) -> None:
+        self.cancel_timer(UNREACHABLE_TIMER + task_id)
+        self.kill(task_id)
+        self._apply_status(self.unreachable_tasks.pop(task_id), ended=True)
 
     def _apply_status(self, status: Status, ended: bool) -> None:
         if lease := self.leases.live.get(status.task_id):
@@ -568,7 +605,6 @@ class CallableFramework(Framework):
                 del self.launched[status.task_id]
                 self.workers.vacate(call.worker, status)
                 self._end(call, status)
-        self._advance()
 
     def _end(self, call: Call, status: Status) -> None:
         kind = status.data[:1]
@@ -596,7 +632,7 @@ class CallableFramework(Framework):
             evicted = False  # it may need longer than any host of the pool lasts
         if call.number in self.unwanted:
             self.settle(call.number, (), f"{TERMINATED}; {why_lost(status)}")
-        elif evicted or call.lost - call.evictions < self.retries:
+        elif evicted or self._has_retries(call):
             call.lost += 1
             call.evictions += evicted
             self._requeue(call)
@@ -700,7 +736,7 @@ class CallableFramework(Framework):
             if lost is not None:
                 self._check_whether_begun(lost)
         elif name.startswith(UNREACHABLE_TIMER):
-            self._give_up_unreachable(name.removeprefix(UNREACHABLE_TIMER))
+            self._on_patience_over(name.removeprefix(UNREACHABLE_TIMER))
         elif name.startswith(READ):
             self.reads.on_timer(name)
             self._advance()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import gzip
 import json
 import os
@@ -12,7 +14,7 @@ import subprocess
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from importlib.metadata import version
 from importlib.util import find_spec
@@ -23,19 +25,25 @@ from ....protocol.environment import SANDBOX
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import TaskId
 from ....protocol.messages.values import Task
+from ....protocol.resources.text import size_text
 from ....runtime.session import run_executor
 from ..environment import BUILDING, BUILDING_TEXT, REQUIREMENTS_FILE, Environment
 from .caches import DESCRIPTION_FILE, PACKAGE, PYLOCK, VERSION, activate, directory_of, hold
 from .environments import describe_environment, names_file
-from .eviction import evict_for, locked
+from .eviction import UV_CACHE, evict_environments, locked, measure_files
+from .requirements import unpack_requirements
 
 REPORT_S = 5.0
 POLL_S = 0.1
+PROGRESS_S = 15.0
+"""uv prints nothing during a download or a compilation, so a build tells how far it is at this interval."""
 NEEDED = {"pyzmq": "zmq", "msgspec": "msgspec", "msgpack": "msgpack", "cloudpickle": "cloudpickle"}
 """The packages that workers and clients import, with their modules. Others would hide gaps in the user's list."""
 UV_DEFAULTS = {"UV_CONCURRENT_DOWNLOADS": "4", "UV_CONCURRENT_INSTALLS": "2", "UV_CONCURRENT_BUILDS": "1"}
 """uv sizes itself by the host, and would exceed a small task's memory."""
 UV_DEFAULTS |= {"UV_SYSTEM_CERTS": "1", "UV_NATIVE_TLS": "1"}  # trust what the host trusts; the new and the old name
+UV_DEFAULTS |= {"UV_LINK_MODE": "hardlink"}  # eviction knows by the links which files are shared
+_NO_ROOM = re.compile("No space left on device|[Qq]uota exceeded")
 
 
 class Builder(Executor):
@@ -119,18 +127,58 @@ def run_command(packages: list[str], argv: list[str]) -> None:
 
 def build(directory: Path, wanted: Environment, tell: Callable[[str], object]) -> None:
     """Build the environment, or wait for whoever does, and `hold` it. `tell` gets each step. Raises OSError."""
-    evict_for(directory)
-    with locked(directory, 0):
+    tell("starting")
+    has_built = True
+    try:
+        has_built = _build_once(directory, wanted, tell)
+    except OSError as error:
+        if not _NO_ROOM.search(str(error)):
+            raise
+        tell("the disk is full, so unused environments are deleted")
+        evict_environments(directory.parent, is_disk_full=True)
+        _build_once(directory, wanted, tell)
+    finally:  # not before the build, which takes from the cache what older environments have brought there
+        if has_built:
+            evict_environments(directory.parent)
+
+
+def _build_once(directory: Path, wanted: Environment, tell: Callable[[str], object]) -> bool:
+    """Returns False if another task has built the environment meanwhile."""
+    with locked(directory, fcntl.LOCK_EX):
         if hold(directory):
-            return
+            return False
         if directory.exists():
             shutil.rmtree(directory)
-        tell("starting")
-        _install(directory, wanted, tell)
+
+        uv_cache = directory.with_name(UV_CACHE)
+        with locked(uv_cache, fcntl.LOCK_SH), _telling_progress(uv_cache, tell):
+            _install(directory, wanted, tell)
         (directory / REQUIREMENTS_FILE).write_bytes(wanted.requirements)
         (directory / "new").write_text(wanted.description)
         (directory / "new").rename(directory / DESCRIPTION_FILE)
         hold(directory)
+    return True
+
+
+@contextlib.contextmanager
+def _telling_progress(uv_cache: Path, tell: Callable[[str], object]) -> Iterator[None]:
+    has_ended = threading.Event()
+
+    def report() -> None:
+        before_bytes = sum(measure_files(uv_cache).values())
+        elapsed_s = 0.0
+        while not has_ended.wait(PROGRESS_S):
+            elapsed_s += PROGRESS_S
+            added_bytes = max(0, sum(measure_files(uv_cache).values()) - before_bytes)
+            tell(f"{size_text(added_bytes)} fetched or built after {elapsed_s:.0f} s")
+
+    thread = threading.Thread(target=report, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        thread.join()
 
 
 def _install(directory: Path, wanted: Environment, tell: Callable[[str], object]) -> None:
@@ -145,24 +193,25 @@ def _install(directory: Path, wanted: Environment, tell: Callable[[str], object]
     base = sys.executable if python == VERSION else python
     _uv(scratch, tell, "venv", "--quiet", "--no-project", "--allow-existing", f"--python={base}", str(directory))
 
-    def install(name: str, content: str, *options: str) -> None:
-        (scratch / name).write_text(content)
+    def install(name: str, *options: str) -> None:
         _uv(scratch, tell, "pip", "install", f"--python={directory}", "-r", name, *options)
 
     if text.startswith(PYLOCK):
-        install("pylock.toml", text)
-    elif "--hash" in text:
-        install("requirements.txt", text, "--require-hashes")
+        (scratch / "pylock.toml").write_text(text)
+        install("pylock.toml")
+    elif re.search(r"(?m)^[^#\n]*--hash", text):
+        install(unpack_requirements(text, scratch), "--require-hashes")
     else:  # a package that depends on mesos-actor must not fetch it from an index either
         (scratch / "overrides.txt").write_text("mesos-actor; sys_platform == 'never'")
-        install("requirements.txt", text, "--overrides=overrides.txt")
+        install(unpack_requirements(text, scratch), "--overrides=overrides.txt")
     packages = next(directory.glob("lib/*/site-packages"))
     if packages.parent.name == f"python{VERSION}":
         for spec in filter(None, map(find_spec, NEEDED.values())):
             (ours / spec.name).symlink_to(Path(str(spec.origin)).parent)
     else:  # the agent's compiled modules do not fit
-        sources = re.findall(r"(?m)^-(?!-require-hashes).*", text)
-        install("ours.txt", "\n".join([*sources, *(f"{name}=={version(name)}" for name in NEEDED)]), f"--target={ours}")
+        sources = re.findall(r"(?m)^-(?![rc]|-require|-constraint).*", text)
+        (scratch / "ours.txt").write_text("\n".join([*sources, *(f"{name}=={version(name)}" for name in NEEDED)]))
+        install("ours.txt", f"--target={ours}")
     (ours / PACKAGE.name).symlink_to(PACKAGE)
     # Each interpreter locks its environment, since it may outlive the process that holds it for the task.
     lock = f"import fcntl, os; fcntl.flock(os.open({str(directory / DESCRIPTION_FILE)!a}, os.O_RDONLY), fcntl.LOCK_SH)"
@@ -173,8 +222,8 @@ def _install(directory: Path, wanted: Environment, tell: Callable[[str], object]
 def _uv(scratch: Path, tell: Callable[[str], object], *arguments: str) -> None:
     from uv import find_uv_bin
 
-    # Downloads go beside the environment, as /tmp may be small or count as memory.
-    command = [find_uv_bin(), f"--cache-dir={scratch}/cache", "--no-python-downloads", *arguments]
+    # The cache lies beside the environments, because hard links do not cross file systems.
+    command = [find_uv_bin(), f"--cache-dir={scratch.parent.with_name(UV_CACHE)}", "--no-python-downloads", *arguments]
     pythons = sorted(Path(os.environ.get("HOME", "/")).glob(".pyenv/versions/*/bin"))
     env = {**UV_DEFAULTS, **os.environ, "PATH": ":".join([*os.get_exec_path(), *map(str, pythons)])}
     said: deque[str] = deque(maxlen=30)

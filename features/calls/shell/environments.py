@@ -8,7 +8,7 @@ import json
 import re
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from ....protocol.errors import InvalidInput
@@ -17,13 +17,11 @@ from ....protocol.validation.container import container_error
 from ..environment import REQUIREMENTS_FILE, Environment
 from .caches import DESCRIPTION_FILE, PYLOCK, VERSION, fingerprint
 from .modules import target_records
+from .requirements import OURS, bundle_requirements, is_bundle
 
 Packages = Sequence[str] | Path | None
 MAX_REQUIREMENTS_BYTES = 900_000
 """When compressed. They must fit into one record of the actors' supervisor."""
-MAX_NESTING = 10
-_OURS = re.compile(r"(?i)mesos[-_.]+actor(?![\w.-])")
-"""Workers get mesos-actor from their agent: whatever has that name in an index may be somebody else's."""
 
 
 def describe_environment(packages: Packages, python: str | Path | None = None, image: str = "") -> Environment:
@@ -56,7 +54,7 @@ def names_file(item: str) -> bool:
 
 
 def requirements_of(packages: Sequence[str] | Path) -> str:
-    """Return a requirements file that includes no other, or PYLOCK and a pylock.toml. Raises InvalidInput."""
+    """Return a bundle of requirements files, or PYLOCK and a pylock.toml. Raises InvalidInput."""
     if isinstance(packages, str | Path):
         items = ["same" if packages == "same" else f"-r {packages}"]
     else:
@@ -64,28 +62,12 @@ def requirements_of(packages: Sequence[str] | Path) -> str:
     try:
         if len(items) == 1 and (lock := re.fullmatch(r"-r (.*\.(lock|toml))", items[0])):
             return PYLOCK + _pylock(Path(lock[1]).absolute())
-        return "\n".join(_lines(items, Path.cwd(), MAX_NESTING))
+        if len(items) == 1 and (file := re.fullmatch(r"-r ([^:$]*)", items[0])) and is_bundle(Path(file[1])):
+            return Path(file[1]).read_text(encoding="utf-8")
+        return bundle_requirements(["\n".join(_installed()) if item == "same" else item for item in items])
     except (OSError, ValueError) as error:
         choices = "a list such as ['numpy'], a requirements file, uv.lock, pylock.toml or 'same'"
         raise InvalidInput(f"packages: {error}; give {choices}") from None
-
-
-def _lines(items: Iterable[str], directory: Path, depth: int) -> Iterator[str]:
-    for item in items:
-        line = re.sub(r"(^|\s)#.*", "", item).strip()
-        if included := re.fullmatch(r"(?:-r|--requirement)[\s=]*(.+)", line):
-            path = directory / included[1]
-            if not depth or path.suffix in (".lock", ".toml"):
-                raise ValueError(f"{path} cannot be combined with others" if depth else f"{path} includes itself")
-            yield from _lines(path.read_text().replace("\\\n", " ").splitlines(), path.parent, depth - 1)
-        elif links := re.fullmatch(r"(?:-f|--find-links)[\s=]*([^:$]+)", line):
-            yield f"--find-links {(directory / links[1]).as_uri()}"
-        elif re.match(r"-[ce]|--(constraint|editable)|\.", line):
-            raise InvalidInput(f"packages: {line!r} names files that do not travel; list the packages themselves")
-        elif line == "same":
-            yield from _installed()
-        elif line and not _OURS.match(line):
-            yield line
 
 
 def _installed() -> list[str]:
@@ -101,7 +83,7 @@ def _installed() -> list[str]:
     return sorted(
         f"{distribution.name}=={distribution.version}"
         for distribution in from_index
-        if not _OURS.match(distribution.name)
+        if not OURS.match(distribution.name)
     )
 
 
@@ -121,7 +103,7 @@ def _pylock(path: Path) -> str:
     lock = tomllib.loads(text)
     if "lock-version" not in lock:
         raise ValueError(f"{path} is no lock file of a known kind")
-    others = (package for package in lock.get("packages", ()) if not _OURS.match(package.get("name", "")))
+    others = (package for package in lock.get("packages", ()) if not OURS.match(package.get("name", "")))
     lock["packages"] = [package for package in others if not package.get("directory", {}).get("editable")]
     for package in lock["packages"]:
         for source in (

@@ -1,4 +1,7 @@
-"""Deletes environments that nothing uses: before a user's next build, and for an agent whose disk is full.
+"""Deletes environments that nothing uses: after a user's build, and for an agent whose disk is full.
+
+A user's environments share one cache of uv, and their files are hard links into that cache. So a package takes room
+once, and frees that room only when the package has left the last environment and uv's cache.
 
 A cache belongs to its user, who can put links and anything else there. So the agent deletes through a helper process,
 with that user's rights.
@@ -20,9 +23,12 @@ from typing import NamedTuple
 
 from .caches import DESCRIPTION_FILE, PACKAGE
 
-MAX_CACHED = 8
 DISK_SHARE = 10
-"""A user's unused environments on one host stay within this number, and within one part in so many of their disk."""
+"""What a user's unused environments add to the latest one stays within one part in so many of their disk. So does
+what only uv's cache still has."""
+MAX_CACHED = 32
+"""Bounds the time for measuring environments that differ little."""
+UV_CACHE = "uv"
 HELPER_TIMEOUT_S = 30
 NO_GROUP = 65_534
 _NAME = re.compile("[0-9a-f]{32}")
@@ -31,22 +37,42 @@ _CACHE = "mesos-actor/environments"
 
 @contextlib.contextmanager
 def locked(directory: Path, flags: int) -> Iterator[None]:
-    """Exclude others from building or deleting an environment. There are 256 lock files, so none needs deleting."""
+    """Lock an environment or uv's cache, with the `flags` of flock. Lock files are few, so none needs deleting."""
     with directory.with_name(f".lock-{directory.name[:2]}").open("w+") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX | flags)
+        fcntl.flock(lock, flags)
         yield
 
 
-def evict_for(new: Path) -> None:
-    """Make room for the environment `new`, and delete what interrupted builds have left. Raises OSError."""
-    left_bytes = shutil.disk_usage(new.parent).total // DISK_SHARE
-    others = [directory for directory in _environments(new.parent) if directory != new]
-    for rank, directory in enumerate(reversed(others), 1):
-        if _last_use_s(directory) and rank < MAX_CACHED:
-            left_bytes -= _size_bytes(directory)
-            if left_bytes >= 0:
-                continue
-        _remove_if_unused(directory)
+def evict_environments(cache: Path, is_disk_full: bool = False) -> None:
+    """Delete the unused environments beyond the bounds, or all on a full disk, and what failed builds have left. Raises
+    OSError."""
+    share_bytes = shutil.disk_usage(cache).total // DISK_SHARE
+    left_bytes = share_bytes
+    kept: set[int] = set()
+    for rank, directory in enumerate(reversed(_environments(cache))):
+        files = measure_files(directory)
+        added_bytes = sum(files[inode] for inode in files.keys() - kept) if rank else 0
+        if _last_use_s(directory) and rank < MAX_CACHED and added_bytes <= left_bytes and not is_disk_full:
+            left_bytes -= added_bytes
+        elif _remove_if_unused(directory):
+            continue
+        kept.update(files)
+
+    cached = measure_files(cache / UV_CACHE)
+    if is_disk_full or sum(cached[inode] for inode in cached.keys() - kept) > share_bytes:
+        _clear_uv_cache(cache)
+
+
+def _clear_uv_cache(cache: Path) -> bool:
+    """Delete uv's cache unless a build is under way, and return whether it went. Environments keep their files."""
+    uv_cache = cache / UV_CACHE
+    trash = cache / "trash"
+    with contextlib.suppress(BlockingIOError, FileNotFoundError), locked(uv_cache, fcntl.LOCK_EX | fcntl.LOCK_NB):
+        if trash.exists():
+            shutil.rmtree(trash)
+        shutil.rmtree(uv_cache.rename(trash))  # uv fails on a cache that is half deleted
+        return True
+    return False
 
 
 def _environments(cache: Path) -> list[Path]:
@@ -61,16 +87,19 @@ def _last_use_s(directory: Path) -> float:
         return 0
 
 
-def _size_bytes(directory: Path) -> int:
-    size_bytes = 0
-    with contextlib.suppress(FileNotFoundError):  # another build deletes it
-        for _, _, names, descriptor in os.fwalk(directory):
-            size_bytes += sum(os.lstat(name, dir_fd=descriptor).st_size for name in names)
-    return size_bytes
+def measure_files(directory: Path) -> dict[int, int]:
+    """Return the bytes of each file below `directory`, by inode."""
+    sizes_bytes = {}
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):  # another build deletes it
+                file = os.lstat(f"{parent}/{name}")
+                sizes_bytes[file.st_ino] = file.st_size
+    return sizes_bytes
 
 
 def _remove_if_unused(directory: Path) -> bool:
-    with contextlib.suppress(BlockingIOError, FileNotFoundError), locked(directory, fcntl.LOCK_NB):
+    with contextlib.suppress(BlockingIOError, FileNotFoundError), locked(directory, fcntl.LOCK_EX | fcntl.LOCK_NB):
         if (mark := directory / DESCRIPTION_FILE).exists():
             with mark.open("r+") as file:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -144,12 +173,20 @@ def _free_in(place: _Place, device: int, wanted_bytes: int) -> None:
         os.seteuid(place.user_id)
     try:
         cache = Path(place.cache)
-        for directory in _environments(cache) if cache.stat().st_dev == device else ():
-            if shutil.disk_usage(cache).free < wanted_bytes and _remove_if_unused(directory):
-                sys.stdout.write(f"{directory.name}\n")
+        if cache.stat().st_dev == device:
+            _free_cache(cache, wanted_bytes)
     finally:
         os.seteuid(os.getuid())
         os.setegid(os.getgid())
+
+
+def _free_cache(cache: Path, wanted_bytes: int) -> None:
+    """Delete, and print what went, until `wanted_bytes` of the disk are free."""
+    if shutil.disk_usage(cache).free < wanted_bytes and _clear_uv_cache(cache):
+        sys.stdout.write(f"{UV_CACHE}\n")
+    for directory in _environments(cache):
+        if shutil.disk_usage(cache).free < wanted_bytes and _remove_if_unused(directory):
+            sys.stdout.write(f"{directory.name}\n")
 
 
 def main() -> None:

@@ -1,8 +1,10 @@
 """Environments are built from a folder of wheels, reused and evicted."""
 
 import hashlib
+import shutil
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,7 @@ from mesos_actor.features.calls.shell.caches import DESCRIPTION_FILE, directory_
 from mesos_actor.features.calls.shell.environments import Packages, describe_environment, requirements_of
 from mesos_actor.protocol.errors import InvalidInput
 from tests.features.calls.shell.wheels import write_wheel
+from tests.patience import PATIENCE_S
 
 INDEX = ["--no-index", "--find-links ."]
 
@@ -43,7 +46,7 @@ def test_only_environments_that_nobody_uses_are_evicted(
 ) -> None:
     held = built(INDEX)
     monkeypatch.setattr(building, "hold", lambda _: False)  # as if their tasks had ended
-    running, _ = built(INDEX * 2), built(INDEX * 3)
+    running, _, latest = (built(INDEX * times) for times in (2, 3, 4))
     monkeypatch.setattr(eviction, bound, value)
     program = [str(running / "bin/python"), "-uc", "print(); open(0).read()"]
     with subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
@@ -51,7 +54,7 @@ def test_only_environments_that_nobody_uses_are_evicted(
         process.stdout.readline()
         with pytest.raises(OSError, match="absent"):
             built([*INDEX, "absent"])
-    assert {one.parent for one in held.parent.glob(f"*/{DESCRIPTION_FILE}")} == {held, running}
+    assert {one.parent for one in held.parent.glob(f"*/{DESCRIPTION_FILE}")} == {held, running, latest}
 
 
 @pytest.mark.parametrize("name", ["requirements.txt", "pylock.toml"])
@@ -86,10 +89,64 @@ def test_settings_above_the_cache_are_not_read(tmp_path: Path, name: str, head: 
         built(["--no-index", "solver"])
 
 
-def test_lists_are_made_self_contained() -> None:
-    Path("a.txt").write_text("-r b.txt\none  # why")
-    Path("b.txt").write_text("two")
-    assert requirements_of(["a.txt", "three"]).split() == ["two", "one", "three"]
+@pytest.mark.parametrize("line", ["-c pins.txt  # why", "--constraint=pins.txt", "-r ../needs/pins.txt"])
+def test_included_files_travel_to_the_host(tmp_path: Path, line: str) -> None:
+    for version in (1, 2):
+        write_wheel(tmp_path, version=version)
+    Path("needs").mkdir()
+    Path("needs/all.txt").write_text(f"{line}\n--no-index\n-f ..\nsolver  # without --hash")
+    Path("needs/pins.txt").write_text("solver<2\r\n", encoding="utf-16")
+    Path("carried.txt").write_text(requirements_of(["needs/all.txt"]))
+    for file in Path("needs").iterdir():
+        file.unlink()
+
+    assert list(built(["carried.txt"]).rglob("solver-1.dist-info"))
+
+
+def test_a_package_takes_room_once_and_until_its_last_environment_goes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(building, "hold", lambda _: False)
+    monkeypatch.setattr(eviction, "DISK_SHARE", shutil.disk_usage(tmp_path).total // 500_000)
+    write_wheel(tmp_path, data_bytes=1_000_000)
+
+    def megabytes_after(*packages: str) -> int:
+        return sum(eviction.measure_files(built([*INDEX, *packages]).parent).values()) // 1_000_000
+
+    first = built([*INDEX, "solver"])
+    assert megabytes_after("solver==1") == 1
+    assert first.exists()
+    assert megabytes_after() == 0
+    assert megabytes_after("solver") == 1
+
+
+def test_a_full_disk_costs_the_unused_environments_and_not_the_build(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(building, "hold", lambda _: False)
+    unused = built(INDEX)
+
+    def install(directory: Path, *_: object) -> None:
+        directory.mkdir()
+        if unused.exists():
+            raise OSError("uv ended with status 2: Disk quota exceeded (os error 122)")
+
+    monkeypatch.setattr(building, "_install", install)
+    assert (built(INDEX * 2) / DESCRIPTION_FILE).exists()
+
+
+def test_a_build_tells_its_progress_while_uv_is_silent(monkeypatch: pytest.MonkeyPatch) -> None:
+    was_told = threading.Event()
+
+    def install(directory: Path, *_: object) -> None:
+        directory.mkdir()
+        assert was_told.wait(PATIENCE_S)
+
+    monkeypatch.setattr(building, "PROGRESS_S", 0.001)
+    monkeypatch.setattr(building, "_install", install)
+    wanted = describe_environment(INDEX)
+    building.build(directory_of(""), wanted, lambda step: was_told.set() if "fetched" in step else None)
+
+
+def test_same_pins_what_is_installed() -> None:
     assert f"pytest=={pytest.__version__}" in requirements_of("same").split()
 
 

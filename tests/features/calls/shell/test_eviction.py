@@ -20,6 +20,8 @@ def test_only_a_members_own_unused_environments_go(small_disk: Path) -> None:
     for directory in (unused, used, other, foreign):
         directory.mkdir(parents=True)
         (directory / DESCRIPTION_FILE).touch()
+    package = unused.with_name("uv") / "archive-v0/package"
+    package.mkdir(parents=True)
     subprocess.run(["chown", "-R", "4001", alice], check=True)
     subprocess.run(["chown", "4002", bob], check=True)
 
@@ -28,3 +30,4 @@ def test_only_a_members_own_unused_environments_go(small_disk: Path) -> None:
         assert free_environments(small_disk, 1 << 40)
 
     assert [directory.exists() for directory in (unused, used, other, foreign)] == [False, True, True, True]
+    assert not package.exists()

@@ -179,7 +179,7 @@ class ClientRequests:
 
         is_attached = run.task.command is not None and run.task.command.output.is_attached
         if is_attached and may_act_for(_info_of(self._workload, run.framework_id).principal, ctx.principal):
-            ctx.send(CONTAINERIZER, OutputConsumed(read.container_id, read.path, read.consumed_bytes, run.pid))
+            ctx.send(CONTAINERIZER, OutputConsumed(read.container_id, read.path, read.consumed_bytes))
 
     @handles(FindRemovals, sender=Sender.ANYBODY)
     def on_find_removals(self, ctx: Context, sender: Address, message: FindRemovals) -> None:

@@ -8,7 +8,7 @@ fields that it supports, and leaves a program with any other field to the plain 
     shortcut          shortcut.SHORTCUT_FIELDS
     container reuse   reuse/terms.REUSE_FIELDS
 
-So a new field is never dropped: at worst its tasks start more slowly. A launcher that is older than its agent gets no
+So no path drops a new field: at worst its tasks start more slowly. A launcher that is older than its agent gets no
 program with a field that it does not know (client.py). Standard library only: the launcher imports this.
 """
 
@@ -23,6 +23,9 @@ UMASK = 0o022
 
 SUPERVISION_FIELDS = frozenset(("team", "stop_signal", "reuse", "max_reused"))
 """The fields that the launcher acts on itself. The new process needs none of them, so any path can support them."""
+
+DISPENSABLE_FIELDS = frozenset(("output_capacity_bytes",))
+"""Under an older launcher, the program starts without these. Otherwise an upgrade would break `mesos-actor run`."""
 
 
 class OutputFileFields(TypedDict):
@@ -107,6 +110,8 @@ class Program(NamedTuple):
     """No container is made for reuse while this many exist."""
     processors: list[int] = []
     """The CPU affinity of its processes; empty: the launcher's."""
+    output_capacity_bytes: int = 0
+    """The program waits while `out` or `err` holds this much (output_relay.py); 0: it writes to them directly."""
 
     @property
     def is_of_a_team(self) -> bool:

@@ -13,6 +13,7 @@ import errno
 import os
 import resource
 import signal
+import socket
 import stat
 from collections.abc import Callable, Collection
 from typing import Any, NoReturn, TypeVar
@@ -76,10 +77,11 @@ def needs_fork(program: Program) -> bool:
     return not program.sets_only(POSIX_SPAWN_FIELDS)
 
 
-def spawn(program: Program, stdin: int = -1) -> tuple[int, int]:
+def spawn(program: Program, stdin: int = -1, to_relay: int = -1) -> tuple[int, int]:
     """Start `program` in a session of its own. Changes our working directory. Raises SpawnError.
 
     `stdin` is the descriptor of its standard input, if it has `input`.
+    `to_relay` is the socket of its relay, if it has `output_capacity_bytes`.
     Returns its pid, and a descriptor for `read_report` if it was forked; otherwise -1, and it runs already.
     """
     try:
@@ -88,7 +90,7 @@ def spawn(program: Program, stdin: int = -1) -> tuple[int, int]:
         raise SpawnError("sandbox", f"cannot enter the sandbox {program.cwd!r}: {error_text(error)}") from None
     path = program.env.get("PATH") or DEFAULT_PATH
     if needs_fork(program) or not is_on_local_disks(program.argv[0], path, program.cwd, program.chdir):
-        return _fork(program, path, stdin)
+        return _fork(program, path, stdin, to_relay)
     if not program.chdir:
         return _start(program, path, stdin)
     program = program._replace(out=f"{program.cwd}/{program.out}", err=f"{program.cwd}/{program.err}")
@@ -218,7 +220,7 @@ def _user(user: str) -> tuple[int, int, str]:
     return entry.pw_uid, entry.pw_gid, entry.pw_name
 
 
-def _fork(program: Program, path: str, stdin: int) -> tuple[int, int]:
+def _fork(program: Program, path: str, stdin: int, to_relay: int) -> tuple[int, int]:
     """Fork to start `program` with another user, limits, a cgroup or confinement. The child reports errors through a
     close-on-exec pipe."""
     if program.confine:
@@ -237,7 +239,7 @@ def _fork(program: Program, path: str, stdin: int) -> tuple[int, int]:
         raise SpawnError("spawn", f"cannot start a process: {error_text(error)}") from None
     reader, writer = pipe
     if pid == 0:
-        _become(program, path, stdin, writer)
+        _become(program, path, stdin, to_relay, writer)
     os.close(writer)
     return pid, reader
 
@@ -267,10 +269,8 @@ def _confinement() -> Callable[[dict[str, Any], Callable[[], object]], _Redirect
     return enter
 
 
-def _confine(
-    fields: dict[str, Any], identity: tuple[int, int, str] | None, when_mounted: Callable[[], object]
-) -> _Redirect:
-    """Confine this process. The user changes last, because mounting needs privileges. That user owns the streams."""
+def _give_streams_to_user(fields: dict[str, Any], identity: tuple[int, int, str] | None) -> dict[str, Any]:
+    """Return `Program.confine` with the user, who changes last, because mounting needs privileges."""
     if identity is not None:
         groups = os.getgrouplist(identity[2], identity[1])
         fields = {"user": [identity[0], identity[1], groups], **fields}
@@ -279,7 +279,24 @@ def _confine(
         for descriptor in (0, 1, 2):
             if stat.S_ISFIFO(os.fstat(descriptor).st_mode) or descriptor:
                 os.fchown(descriptor, user[0], user[1])
-    return _confinement()(fields, when_mounted)
+    return fields
+
+
+def _pipe_output(to_relay: int) -> None:
+    """Replace standard output and error by pipes. The relay gets the sandbox, and each pipe with its file."""
+    with step("connect the task's output to its relay"), socket.socket(fileno=to_relay) as relay:
+        descriptors = [os.open(".", os.O_RDONLY)]
+        for stream in (1, 2):
+            reader, writer = os.pipe()
+            os.set_blocking(reader, False)
+            os.fchmod(writer, 0o666)  # every user of the container may open /dev/stdout
+            descriptors += [reader, os.dup(stream)]
+            os.dup2(writer, stream)
+            os.close(writer)
+
+        socket.send_fds(relay, [b"f"], descriptors)
+        for descriptor in descriptors:
+            os.close(descriptor)
 
 
 def enter_cgroup(path: str, pid: int = 0) -> None:
@@ -375,12 +392,12 @@ def _execute_wrapper(program: Program, file: str) -> None:
         os.write(2, os.fsencode(f"mesos-actor: this rank is offered no MPI: {cause}; {advice}\n"))
 
 
-def _become(program: Program, path: str, stdin: int, writer: int) -> NoReturn:
+def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int) -> NoReturn:
     """The forked child: everything up to the exec. This plain path must carry out every field of `program`."""
     try:
         os.setsid()
         signal.set_wakeup_fd(-1)
-        close_descriptors(writer, stdin)  # a slow child must not hold the lock, or another task's input
+        close_descriptors(writer, stdin, to_relay)  # a slow child must not hold the lock, or another task's input
         identity = identity_of(program)
         finish_entering = _begin_entering_cgroup(program)
         for number in RESET_SIGNALS:
@@ -402,10 +419,15 @@ def _become(program: Program, path: str, stdin: int, writer: int) -> NoReturn:
                     os.unlink(name)  # noqa: PTH108
             os.dup2(os.open(name, OUTPUT_FLAGS | (os.O_EXCL if program.confine else 0), 0o644), descriptor)
         os.seteuid(own)
+        confine = _give_streams_to_user(program.confine, identity) if program.confine else {}
+        if to_relay >= 0:
+            _pipe_output(to_relay)
+            if confine:  # a waiter that blocked on the relay's pipe would forward no signals
+                confine = confine | {"output_pipes": False}
         _limit(program)  # after opening the streams (nofile may be low), but while root may still raise limits
         if identity is not None and not program.confine:
             os.setresuid(identity[0], identity[0], identity[0])
-        redirect_stream = _confine(program.confine, identity, finish_entering) if program.confine else os.dup2
+        redirect_stream = _confinement()(confine, finish_entering) if confine else os.dup2
         if program.chdir:
             change_directory(program.chdir)
         file = resolve(program.argv[0], path)

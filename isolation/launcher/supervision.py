@@ -14,6 +14,7 @@ The rules:
    still running for a process that got the stop signal.
 4. A status is reported only after it is written to the log. A dead launcher's containers are adopted (adoption.py).
 5. In a reused container (reuse/), a runner stands in for us as the parent and subreaper, until it ends.
+6. The exit of a container with an output relay (output_relay.py) waits until the relay has emptied its pipes.
 
 `Starts` has the children that have not executed their programs yet. A task can delay its child for any time: by a low
 CPU limit, a FIFO in place of its output file, or SIGSTOP from another of its user's processes. So the launcher waits
@@ -43,8 +44,9 @@ from . import process_tree as tree
 from .adoption import Adoption
 from .container import ENDED_WITH_LAUNCHER, NO_INPUT, Container, InputPipe, replay, signal_one
 from .exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog, LogSync
+from .output_relay import OutputRelays, await_adopted
 from .program import Program
-from .spawn import read_report
+from .spawn import read_report, spawn
 from .stop_hooks import StopHooks, hook_of
 from .stopping import helpers_and_command, receivers
 from .wire import MAX_CONTAINERS
@@ -119,6 +121,7 @@ class Watcher:
         self._children = tree.OwnChildren()
         self.starts = Starts()
         self._stop_hooks = StopHooks()
+        self._output_relays = OutputRelays()
         self._child_peaks = ChildPeaks()
         self.zygotes = Zygotes(say)
         self.reused = ContainerCache(say)
@@ -193,7 +196,7 @@ class Watcher:
 
     def _start_anew(self, container: Container, program: Program) -> None:
         try:
-            pid, report, container.input = self._spawn(program)
+            pid, report, container.input = self._spawn(container, program)
         except SpawnError as error:
             container.failure = error
             self._end(container)
@@ -255,21 +258,27 @@ class Watcher:
         self._log.add(["forget", container_id])
         self.events.append({"k": "failed", "id": container_id, "reason": error.reason, "text": error.text})
 
-    def _spawn(self, program: Program) -> tuple[int, int, InputPipe | None]:
+    def _spawn(self, container: Container, program: Program) -> tuple[int, int, InputPipe | None]:
         """Start the process. Returns what `spawn` does, and its input pipe, if any. Raises SpawnError."""
         if not program.input:
-            return *self.zygotes.spawn(program), None
+            return *self._spawn_with_output(container, program), None
         try:
             pipe = InputPipe(program.is_of_a_team)
         except OSError as error:
             raise SpawnError("spawn", f"cannot make a pipe for the standard input: {error.strerror}") from None
         try:
-            return *self.zygotes.spawn(program, pipe.reader), pipe
+            return *self._spawn_with_output(container, program, pipe.reader), pipe
         except SpawnError:
             pipe.close()
             raise
         finally:
             pipe.started()
+
+    def _spawn_with_output(self, container: Container, program: Program, stdin: int = -1) -> tuple[int, int]:
+        if not program.output_capacity_bytes:
+            return self.zygotes.spawn(program, stdin)
+        with self._output_relays.start(container, program) as to_relay:
+            return spawn(program, stdin, to_relay)
 
     def answer_again(self, container: Container) -> None:
         """Reply to a launch request with the container's current state."""
@@ -317,6 +326,11 @@ class Watcher:
             if pid == 0:
                 break
             somebody = True
+            if pid in self._output_relays.containers:
+                relayed = self._output_relays.on_reaped(pid, status)
+                self._changed.setdefault(relayed.id, relayed)
+                continue
+
             is_shared = pid in self.reused.helpers  # its usage includes that of earlier tasks
             container = self._take_main(pid)
             if container is not None:
@@ -356,13 +370,14 @@ class Watcher:
         for container in changed.values():
             if not container.main_gone or container.ended:
                 continue
-            if not self._await_emptiness(container) if container.cgroup else not container.strays:
+            has_processes = self._await_emptiness(container) if container.cgroup else bool(container.strays)
+            if not has_processes and self._output_relays.finish(container):
                 self._end(container)
                 continue
             if not container.main_noted:
                 container.main_noted = True
                 self._log.add(["main", container.id, container.code])
-            if container.is_due():
+            if has_processes and container.is_due():
                 self._signal_family(container, signal.SIGKILL)
         if not self.running:
             for pid, owner in self._strays.items():
@@ -404,6 +419,9 @@ class Watcher:
         elif container.fed and container.code is not None and not container.killed:
             container.code = None  # the command mistook truncated input for the complete input
             container.note(ENDED_WITH_LAUNCHER)
+        if container.adopted:
+            await_adopted(container)
+        self._output_relays.on_ended(container)
         container.ended = True
         container.deadline = None
         container.stop_hook = None
@@ -420,7 +438,7 @@ class Watcher:
     def _find_strays(self) -> None:
         """Find children that we did not start. Repeats until no new ones appear, because a process that exits during
         the scan leaves its children to us."""
-        others = {*self.zygotes.pids, *self.reused.helpers}
+        others = {*self.zygotes.pids, *self.reused.helpers, *self._output_relays.containers}
         # The count proves nothing while some main processes may be the children of runners.
         while self.reused.helpers or self._children.count() != len(self._mains) + len(self._strays) + len(others):
             listed = self._children.pids()
@@ -576,6 +594,8 @@ class Watcher:
             self._abandon_start(self._dying.popleft()[1])
         for container in self._stop_hooks.take_overdue(now):
             self._send_stop_signal(container)
+        for container in self._output_relays.take_overdue(now):
+            self._changed[container.id] = container
         self.adoption.on_time()
         self.reused.on_time(now)
         self.zygotes.on_time(now, self._mains.keys())
@@ -585,7 +605,8 @@ class Watcher:
     def next_time(self) -> float | None:
         """When `on_time` or `flush` is due, on the monotonic clock."""
         due = (self.adoption.look_again_at, self._log_retry_at, self.sync.next_time(), self.zygotes.next_time())
-        times = [t for t in (*due, self.reused.next_time(), self._stop_hooks.next_time()) if t is not None]
+        of_helpers = (self.reused.next_time(), self._stop_hooks.next_time(), self._output_relays.next_time())
+        times = [t for t in (*due, *of_helpers) if t is not None]
         if self._deadlines:
             times.append(self._deadlines[0][0])
         if self._dying:

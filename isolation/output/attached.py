@@ -1,97 +1,62 @@
-"""Gives a task's output files the behaviour of a pipe towards an attached reader, which is `mesos-actor run`.
+"""The agent's part in making a task's output behave like a pipe towards an attached reader, `mesos-actor run`.
 
-Rotation spares what the reader lacks. A file never blocks its writer, so a task that is too far ahead is stopped by a
-signal until the reader has caught up.
+Rotation spares what the reader lacks, so the live file fills. At its capacity the task's relay stops copying, and the
+task blocks (launcher/output_relay.py). Where rotation cannot make room, the task is released from that bound.
 """
 
 from __future__ import annotations
 
 import contextlib
-import signal
-from collections.abc import Mapping
+import os
 
-from ...protocol.messages.containers import OutputConsumed
-from ..launcher.process_tree import Stat, descendants_of, signal_if_same, stat_of
+from ...protocol.messages.values import OutputLimit
+from ..inside import closed_after
+from ..launcher.output_relay import CAPACITY_LINK, stored_bytes
+from .files import OutputFiles, open_sandbox
 
-
-def _send_signal(pid: int, stat: Stat, number: int) -> None:
-    with contextlib.suppress(PermissionError):  # it has taken another user's identity
-        signal_if_same(pid, stat, number)
+UNLIMITED_BYTES = 1 << 62
 
 
-class _ProcessTree:
-    """A task's main process and its descendants.
-
-    A parent must never see that its child is stopped: a shell with job control would go on to its next command, and
-    `su` would stop itself. So parents stop first, and continue last.
-    """
-
-    def __init__(self, pid: int) -> None:
-        self._pid = pid
-        self._main = stat_of(pid)
-        #: Parents come first. A process leaves the tree when its parent ends, and must be continued all the same.
-        self._stopped: dict[int, Stat] = {}
-
-    def _members(self) -> dict[int, Stat]:
-        """Parents come first. Empty once the main process has ended, whose id another process may get."""
-        main = stat_of(self._pid)
-        if main is None or self._main is None or main.start_ticks != self._main.start_ticks:
-            return {}
-        return {self._pid: main} | {pid: stat for pid in descendants_of(self._pid) if (stat := stat_of(pid))}
-
-    def stop(self) -> None:
-        """Stop the processes. Call this repeatedly, for new children and for those that had to wait."""
-        members = self._members()
-        earlier = {pid: stat for pid, stat in self._stopped.items() if pid in members or stat_of(pid)}
-        self._stopped = earlier.copy()
-        for pid, stat in members.items():
-            parent = members.get(stat.parent)
-            # A signal takes a moment to act, and a parent that watches for stops gives its child another group.
-            if parent is None or stat.parent in (self._stopped if parent.group == stat.group else earlier):
-                self._stopped[pid] = stat
-                _send_signal(pid, stat, signal.SIGSTOP)
-
-    def resume(self) -> None:
-        """Continue the processes, also those that an earlier agent has stopped."""
-        for pid, stat in reversed((self._stopped | self._members()).items()):
-            _send_signal(pid, stat, signal.SIGCONT)
-        self._stopped = {}
+def capacity_bytes(limit: OutputLimit) -> int:
+    """Return the size of a live file at which its writers wait; 0: never. The task goes on while a file is rotated,
+    and all files of both streams still fit into three quarters of the task's disk."""
+    return limit.file_bytes * 3 // 2 if limit.is_attached else 0
 
 
 class AttachedReader:
-    """How far the reader of one container has come. `may_be_paused`: an earlier agent may have stopped the task."""
+    """The reader of one container. `is_recovered`: the relay has its capacity from an agent with unknown settings."""
 
-    def __init__(self, *, may_be_paused: bool) -> None:
+    def __init__(self, limit: OutputLimit, *, is_recovered: bool) -> None:
         self.consumed_bytes: dict[str, int] = {}
         """By stream, once the reader has asked for it."""
-        self._is_paused = may_be_paused
-        self._is_ending = False
-        self._tree: _ProcessTree | None = None
-
-    def note(self, message: OutputConsumed) -> None:
-        """Take the reader's new position, which goes back if the task has truncated the stream."""
-        self.consumed_bytes[message.stream] = message.size_bytes
-        if self._tree is None and message.pid:
-            self._tree = _ProcessTree(message.pid)
-
-    def regulate(self, written_bytes: Mapping[str, int], max_unread_bytes: int) -> None:
-        """Stop the task if a stream is too far ahead, or let it go on."""
-        if self._tree is None or self._is_ending:
-            return
-
-        unread_bytes = max(written_bytes[stream] - consumed for stream, consumed in self.consumed_bytes.items())
-        if unread_bytes > max_unread_bytes:
-            self._is_paused = True
-            self._tree.stop()
-        elif unread_bytes <= max_unread_bytes // 2:
-            self._resume()
+        self.limit = limit
+        self._capacity_bytes = capacity_bytes(limit)
+        self._published_bytes = None if is_recovered else self._capacity_bytes
 
     def release(self) -> None:
-        """Let a task that is being killed use its grace period."""
-        self._is_ending = True
-        self._resume()
+        """Let the task write freely after the next `publish`."""
+        self._capacity_bytes = UNLIMITED_BYTES
 
-    def _resume(self) -> None:
-        if self._is_paused and self._tree is not None:
-            self._is_paused = False
-            self._tree.resume()
+    def publish(self, path: str) -> None:
+        """Tell the relay of the sandbox at `path` if the capacity has changed. Blocks. Raises OSError."""
+        wanted_bytes = self._capacity_bytes
+        if wanted_bytes == self._published_bytes:
+            return
+
+        with closed_after(open_sandbox(path)) as sandbox:
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(CAPACITY_LINK, dir_fd=sandbox)
+            os.symlink(str(wanted_bytes), CAPACITY_LINK, dir_fd=sandbox)
+        self._published_bytes = wanted_bytes
+
+    def rotate(self, sandbox: int, stream: str) -> None:
+        """Rotate what the reader has got. Blocks. Raises CannotCut or OSError."""
+        files = OutputFiles(sandbox, stream)
+        consumed_bytes = self.consumed_bytes.get(stream, 0)
+        with contextlib.suppress(FileNotFoundError):  # the other stream still needs room
+            if files.rotate(self.limit.file_bytes, self.limit.files, consumed_bytes):
+                return
+
+            is_full = stored_bytes(os.lstat(stream, dir_fd=sandbox)) >= self._capacity_bytes
+            if is_full and consumed_bytes >= files.read(0, 0).size_bytes:  # as with blocks that are larger than a file
+                self.release()

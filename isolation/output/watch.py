@@ -11,6 +11,7 @@ checks, output is limited only by the disk.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import heapq
 import os
@@ -20,6 +21,7 @@ from itertools import count
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
@@ -41,10 +43,10 @@ from ...protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
 from ..containerizer import Containerizer
 from ..disk.usage import LoopSchedule, Schedule
 from ..empty_sandboxes import remove_empty
+from ..launcher.output_relay import stored_bytes
 from ..pipeline.paths import sandbox_of
 from .attached import AttachedReader
 from .files import STREAMS, CannotCut, OutputFiles, open_sandbox
-from .sizes import stream_bytes
 
 FIRST_LOOK_S = 1.0
 LOOK_LEAST_S = 0.1
@@ -84,8 +86,6 @@ class _Watched(msgspec.Struct, eq=False):
     """The output rate in bytes per second."""
     sizes: tuple[int, ...] = NOTHING
     """Stream sizes at the last check."""
-    written_bytes: dict[str, int] = {}
-    """With a reader: each stream's whole length at the last check."""
 
 
 class OutputWatch:
@@ -130,8 +130,10 @@ class OutputWatch:
             now_s = self._schedule.now_s()
             asked = (container.framework_id, output, container.resources)
             stands_alone = isinstance(container, LaunchContainer) and not container.group_container
-            reader = AttachedReader(may_be_paused=isinstance(container, KnownSandbox)) if output.is_attached else None
-            self._watched[container.container_id] = _Watched(asked, now_s, stands_alone, reader)
+            watched = self._watched[container.container_id] = _Watched(asked, now_s, stands_alone)
+            if output.is_attached:
+                limit = replace(self._limit_of(watched), is_attached=True)
+                watched.reader = AttachedReader(limit, is_recovered=isinstance(container, KnownSandbox))
             self._look_at(container.container_id, now_s + delay_s)
 
     def _limit_of(self, watched: _Watched) -> OutputLimit:
@@ -151,13 +153,8 @@ class OutputWatch:
         watched = self._watched.get(container_id)
         return None if watched is None else watched.reader
 
-    def _regulate(self, watched: _Watched) -> None:
-        if watched.reader is not None and watched.ended_s is None:
-            limit = self._limit_of(watched)
-            watched.reader.regulate(watched.written_bytes, limit.file_bytes * limit.files)
-
     def _look_at(self, container_id: ContainerId, at_s: float) -> None:
-        if self._watched[container_id].reader is not None:  # nothing else bounds its output, or wakes it
+        if self._watched[container_id].reader is not None:  # the task may be waiting for room
             at_s = min(at_s, self._schedule.now_s() + ATTACHED_LOOK_S)
         heapq.heappush(self._due, (at_s, next(self._ties), container_id))
         self._arm()
@@ -189,7 +186,8 @@ class OutputWatch:
                 if sizes == NOTHING and watched.stands_alone and watched.sandbox:
                     self._sweep_soon(watched.sandbox)
                 continue
-            self._regulate(watched)
+            if watched.reader is not None and not self._can_rotate:
+                watched.reader.release()
             file_bytes = self._limit_of(watched).file_bytes
             grown = max(now - before for now, before in zip(sizes, watched.sizes, strict=True))
             # Lower the estimate gradually, because a task may resume writing after a short pause.
@@ -235,13 +233,14 @@ class OutputWatch:
         limit = self._limit_of(watched)
 
         def then(problem: str | CannotCut) -> None:
+            if problem and watched.reader is not None:
+                watched.reader.release()
             if isinstance(problem, CannotCut):
                 self._give_up(problem)
-                if watched.reader is not None:
-                    watched.reader.release()
-                del self._watched[container_id]
-                return
-            if problem:
+                if watched.reader is None:  # otherwise the next check publishes the release
+                    del self._watched[container_id]
+                    return
+            elif problem:
                 self._outlet.log("output_not_rotated", level="warning", container=container_id, why=problem)
             if watched.ended_s is not None and not problem:
                 del self._watched[container_id]
@@ -281,12 +280,12 @@ def _looked_at(work_dir: Path, due: list[tuple[ContainerId, _Watched]]) -> tuple
         sizes = []
         for stream in STREAMS:
             try:
-                status = os.lstat(f"{watched.sandbox}/{stream}")
-                sizes.append(min(status.st_size, status.st_blocks * 512))
+                sizes.append(stored_bytes(os.lstat(f"{watched.sandbox}/{stream}")))
             except OSError:
                 sizes.append(0)  # not there yet, or not any more
-        if watched.reader is not None:
-            watched.written_bytes = {stream: stream_bytes(watched.sandbox, stream) for stream in STREAMS}
+        if watched.reader is not None and watched.ended_s is None and max(sizes) > LEAST_FILE_BYTES:
+            with contextlib.suppress(OSError):  # the next check tries again
+                watched.reader.publish(watched.sandbox)
         found.append((container_id, watched, tuple(sizes)))
     return time.thread_time() - began_s, found
 
@@ -300,8 +299,10 @@ def _rotated(path: str, limit: OutputLimit, reader: AttachedReader | None) -> st
     stream = ""
     try:
         for stream in STREAMS:
-            until_bytes = None if reader is None else reader.consumed_bytes.get(stream, 0)
-            OutputFiles(sandbox, stream).rotate(limit.file_bytes, limit.files, until_bytes)
+            if reader is None:
+                OutputFiles(sandbox, stream).rotate(limit.file_bytes, limit.files)
+            else:
+                reader.rotate(sandbox, stream)
     except CannotCut as error:
         return error
     except OSError as error:
@@ -328,12 +329,14 @@ class BoundedOutput:
         if principal == LOCAL:
             if isinstance(message, LaunchContainer):
                 self._watch.add(message, message.command.output, FIRST_LOOK_S)
+                if reader := self._watch.reader_of(message.container_id):  # its relay needs the effective limit
+                    message = replace(message, command=replace(message.command, output=reader.limit))
             elif isinstance(message, OutputConsumed) and may_send(ACCEPTS, principal, message):
                 if reader := self._watch.reader_of(message.container_id):
-                    reader.note(message)
+                    reader.consumed_bytes[message.stream] = message.size_bytes
                 return
             elif isinstance(message, KillContainer) and (reader := self._watch.reader_of(message.container_id)):
-                reader.release()
+                reader.release()  # so that the task can use its grace period
             elif isinstance(message, ForgetContainer):
                 self._watch.end(message.container_id)
             elif isinstance(message, RecoverContainers):

@@ -31,6 +31,7 @@ from ..host_paths.processes import cancelled_by
 from ..host_paths.slow_starts import paths_of_launch
 from ..images.errors import FULL_ERRNOS
 from ..launcher.program import Program
+from ..output.attached import capacity_bytes
 from ..privacy.plan import with_privacy
 from .command import (
     CommandError,
@@ -305,6 +306,7 @@ class Preparation:
             cwd=sandbox.path,
             chdir=chdir,
             output_files=output_files,
+            output_capacity_bytes=0 if command.terminal else capacity_bytes(command.output),
             input=command.input,
             user=user,
             limits=limits,

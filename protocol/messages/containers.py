@@ -360,8 +360,6 @@ class OutputConsumed(Message, frozen=True):
     container_id: ContainerId
     stream: str
     size_bytes: int
-    pid: int
-    """The task's main process."""
 
 
 REMOVED = "its sandbox is not there any more"

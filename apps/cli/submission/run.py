@@ -137,8 +137,7 @@ class Foreground(InstanceScheduler):
             self.group.command = replace(self.group.command, output=OutputLimit(is_attached=True))
 
     def _is_pipe(self) -> bool:
-        """Whether all output is read while the tasks run, and none may be lost. A shell in a terminal would take a
-        pause of its command for Ctrl-Z."""
+        """Whether all output is read while the tasks run, and none may be lost. A terminal is no pipe."""
         spec = self.task_spec
         return self.follows and not (spec.output or spec.terminal or DISCARD in (spec.stdout, spec.stderr))
 

@@ -5,40 +5,43 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import psutil
 import pytest
 
+from mesos_actor.isolation.launcher.output_relay import stored_bytes
 from tests.cluster.real_cluster import Cluster, gate, until
 
 LINES = 3_000_000
+DISK_MIB = 20
 
 
-def is_paused(task: psutil.Process) -> bool:
-    """A shell whose child was stopped between vfork and exec waits for that child, and is not shown as stopped."""
-    try:
-        return any(process.status() == psutil.STATUS_STOPPED for process in (task, *task.children()))
-    except psutil.NoSuchProcess:
-        return False
+def waits_for_room(task: psutil.Process) -> bool:
+    """Whether the live file is full. Fails if the file has more than its share of the disk."""
+    size_bytes = stored_bytes(Path(task.cwd(), "stdout").stat())
+    assert size_bytes < 2 << 20
+    return size_bytes >= 3 << 19
 
 
 @pytest.mark.parametrize("restarts_agent", [False, True])
-def test_the_task_waits_for_its_reader_and_every_byte_arrives(bare: Cluster, restarts_agent: bool) -> None:
+def test_even_an_orphan_waits_for_the_reader_and_every_byte_arrives(bare: Cluster, restarts_agent: bool) -> None:
     bare.start_master()
-    agent = bare.start_agent(env={"MESOS_ACTOR_AGENT_OUTPUT_FILE_BYTES": "256KiB"})
-    script = f"echo $$ >{bare.file('pid')}; seq {LINES}; {gate(bare.file('read'))}; echo end"
-    command = [sys.executable, "-m", "mesos_actor", "run", "--shell", "--", script]
+    agent = bare.start_agent()
+    orphan = f"(setsid sh -c 'seq {LINES}; touch {bare.file('written')}' &)"
+    script = f"echo $$ >{bare.file('pid')}; {orphan}; {gate(bare.file('written'))}; echo end"
+    command = [sys.executable, "-m", "mesos_actor", "run", "--disk", str(DISK_MIB), "--shell", "--", script]
 
     with subprocess.Popen(command, env=bare.environment(), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as run:
         assert run.stdout is not None
         first = run.stdout.readline()
         task = psutil.Process(int(bare.file("pid").read_text()))
-        until(lambda: is_paused(task), "the task's pause")
+        until(lambda: waits_for_room(task), "a full file")
         if restarts_agent:
             agent.kill()
             agent.start()
 
-        bare.file("read").touch()
+        assert not bare.file("written").exists()
         printed = first + run.stdout.read()
 
     is_whole = printed == subprocess.check_output(["seq", str(LINES)]) + b"end\n"
@@ -49,15 +52,15 @@ def test_the_task_waits_for_its_reader_and_every_byte_arrives(bare: Cluster, res
 def test_a_run_that_is_ended_waits_neither_for_its_reader_nor_for_its_backlog(bare: Cluster, closes_pipe: bool) -> None:
     bare.start_master()
     bare.start_agent()
-    script = f"echo $$ >{bare.file('pid')}; truncate -s 1T /dev/stdout; {gate(bare.file('never'))}"  # takes no space
-    command = [sys.executable, "-m", "mesos_actor", "run", "--shell", "--", script]
+    script = f"echo $$ >{bare.file('pid')}; yes"
+    command = [sys.executable, "-m", "mesos_actor", "run", "--disk", str(DISK_MIB), "--shell", "--", script]
 
     with subprocess.Popen(command, env=bare.environment(), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as run:
         try:
             assert run.stdout is not None
             run.stdout.read(1)
             task = psutil.Process(int(bare.file("pid").read_text()))
-            until(lambda: is_paused(task), "the task's pause")
+            until(lambda: waits_for_room(task), "a full file")
             if closes_pipe:
                 run.stdout.close()
             else:

@@ -26,7 +26,15 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import ContainerExited, KillContainer, LaunchContainer
 from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
-from mesos_actor.protocol.messages.values import Command, ContainerSpec, GroupVolume, OutputFile, SecretUse, Volume
+from mesos_actor.protocol.messages.values import (
+    Command,
+    ContainerSpec,
+    GroupVolume,
+    OutputFile,
+    OutputLimit,
+    SecretUse,
+    Volume,
+)
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import FRAMEWORK, RealBench, launch
 from tests.isolation.confinement.needs import BUSYBOX, NEEDS_IMAGES
@@ -189,6 +197,17 @@ def test_a_container_is_what_images_expect(team: TeamBench) -> None:
 
     assert team.run(script) == ["200", "1", "127.0.1.1", *map(str, range(1, 100_001))]
     assert (team.sandbox("c1") / "stderr").read_text() == "first\nsecond\n"
+
+
+def test_an_image_waits_for_an_attached_reader(team: TeamBench) -> None:
+    script = "echo first >&2; su app -c 'echo second >/dev/stderr'; timeout 1 head -c 9000000 /dev/zero"
+    command = replace(team.command(script), output=OutputLimit(64 << 10, 2, is_attached=True))
+
+    team.send(LaunchContainer(ContainerId("c"), FRAMEWORK, command, Resources(), private=True))
+    team.expect(ContainerExited, "c")
+
+    assert (team.sandbox("c") / "stderr").read_text().startswith("first\nsecond\n")
+    assert (team.sandbox("c") / "stdout").stat().st_size < 2 << 20
 
 
 def test_an_output_file_on_a_shared_directory_can_be_opened_again_too(team: TeamBench) -> None:

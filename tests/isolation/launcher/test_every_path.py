@@ -48,8 +48,8 @@ paths=$BY_POSIX_SPAWN $BY_ZYGOTE $BY_SHORTCUT $BY_REUSE
 arguments=$*
 variable=$MESOS_SAMPLE
 directory=$(pwd -P)
-out=$out
-err=$err
+out=${out%:*}
+err=${err%:*}
 input=$input
 user=$(id -u)
 open_files=$(ulimit -n)
@@ -103,6 +103,7 @@ def samples(top: Path, base: Program) -> dict[str, Sample]:
         "out": Sample("sample", {"out": f"{task}/sandbox/sample"}),
         "err": Sample("sample", {"err": f"{task}/sandbox/sample"}),
         "output_files": Sample([output_file], {"out": f"{task}/file"}),
+        "output_capacity_bytes": Sample(1 << 20, {"out": "pipe", "err": "pipe"}),
         "input": Sample(True, {"input": "fed"}),
         "user": Sample(OTHER_USER.pw_name, {"user": str(OTHER_USER.pw_uid)}),
         "limits": Sample({"nofile": (77, 77)}, {"open_files": "77"}),

@@ -8,14 +8,23 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.isolation.launcher.output_relay import CAPACITY_LINK
 from mesos_actor.isolation.output import files as output_files
 from mesos_actor.isolation.output import watch as output_watch
+from mesos_actor.isolation.output.attached import UNLIMITED_BYTES
 from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
 from mesos_actor.isolation.output.watch import LAST_LOOK_S, BoundedOutput, OutputWatch
 from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ForgetContainer, KnownSandbox, LaunchContainer, RecoverContainers
+from mesos_actor.protocol.messages.containers import (
+    ForgetContainer,
+    KillContainer,
+    KnownSandbox,
+    LaunchContainer,
+    OutputConsumed,
+    RecoverContainers,
+)
 from mesos_actor.protocol.messages.values import Command, OutputLimit
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.disk.pretended_schedule import PretendedSchedule
@@ -247,3 +256,44 @@ def test_a_disk_without_room_is_tried_again_later(bench: Bench, monkeypatch: pyt
 
     bench.schedule.advance(output_watch.LOOK_MOST_S + 1)
     assert bench.kept() <= 4 * 64 * KIB
+
+
+ATTACHED = OutputLimit(is_attached=True)
+
+
+def published_capacity(bench: Bench) -> int | None:
+    bench.schedule.advance(2)
+    link = Path(bench.path(), CAPACITY_LINK)
+    return int(link.readlink().name) if link.is_symlink() else None
+
+
+@pytest.mark.parametrize("cause", ["kill", "no cutting", "hard link", "large blocks"])
+def test_a_task_is_released_if_its_reader_cannot_make_room(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch, cause: str
+) -> None:
+    bench.launch(output=ATTACHED)
+    bench.write(MIB)
+    assert (published_capacity(bench), bench.kept()) == (None, MIB)
+
+    if cause == "kill":
+        bench.tell(KillContainer(ContainerId("c"), 1_000))
+    elif cause == "no cutting":
+        monkeypatch.setattr(output_files, "_can", lambda _live, _mode: False)
+    elif cause == "hard link":
+        os.link(f"{bench.path()}/stdout", f"{bench.path()}/other")
+    else:
+        monkeypatch.setattr(output_files, "BLOCK_BYTES", 2 * MIB)
+    bench.tell(OutputConsumed(ContainerId("c"), "stdout", MIB))
+
+    assert published_capacity(bench) == UNLIMITED_BYTES
+
+
+def test_a_relay_learns_the_limit_of_a_restarted_agent(bench: Bench) -> None:
+    bench.launch(output=ATTACHED)
+    bench.write(96 * KIB)
+
+    restarted = Bench(bench.work_dir, OutputLimit(2 * MIB, 3))
+    known = KnownSandbox(container_id=ContainerId("c"), framework_id=F, resources=Resources(), output=ATTACHED)
+    restarted.tell(RecoverContainers((known.container_id,), sandboxes=(known,)))
+
+    assert published_capacity(restarted) == 3 * MIB

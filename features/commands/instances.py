@@ -13,9 +13,10 @@ from msgspec.structs import replace
 from ...protocol.messages.containers import FileData
 from ...protocol.messages.values import Offer, Status, Task
 from ...protocol.ownership import EVICTORS
-from ..jobs.batch.attempts import AttemptEnd, InstanceRecord, agents_lost, has_lost_too_many_agents
+from ..jobs.batch.attempts import AttemptEnd, InstanceRecord
 from ..jobs.batch.output_names import DISCARD
 from ..jobs.batch.records import Instance
+from ..jobs.lost_hosts import are_too_many, give_up_text
 from ..jobs.specs.jobs import BatchSpec
 from .attended import AttendedEngine
 from .input import FEED, Feeder, InputRead
@@ -173,8 +174,8 @@ class InstanceScheduler(AttendedEngine):
             return
 
         assert run.attempt is not None and run.result is not None
-        if has_lost_too_many_agents(record, self.task_spec):
-            self.tell(agents_lost(run.command_id, record.agent_losses, record.agent_id))
+        if are_too_many(record.lost_hosts, self.task_spec.max_agent_losses):
+            self.tell(give_up_text(run.command_id, record.lost_hosts))
         if self.first_failure is None:
             _, index = instance
             self.first_failure = FailedInstance(run.attempt.location.task_id + self.task_spec.which(index), run.result)

@@ -76,8 +76,9 @@ def possible_failures(facts: Facts, job: Job, time_s: float, besides: Process | 
         failures = sum(not (group.gang and _has_lost_a_peer(attempt, attempts)) for attempt in ended)
         failures += sum(facts.has_failed_helper(attempt, time_s) for attempt in attempts)
         unannounced = (attempt for attempt in attempts if not _is_stopped_in_order(facts, attempt))
-        losses = sum(facts.may_be_given_up(attempt, min(time_s, attempt.end_s + 1)) for attempt in unannounced)
-        if failures > group.retries or 0 < group.max_agent_losses <= losses:
+        lost = [attempt for attempt in unannounced if facts.may_be_given_up(attempt, min(time_s, attempt.end_s + 1))]
+        lost_hosts = {attempt.host for attempt in lost}
+        if failures > group.retries or 0 < group.max_agent_losses <= len(lost_hosts):
             yield instance
 
 

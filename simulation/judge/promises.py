@@ -71,7 +71,7 @@ class Exemption(enum.Enum):
     HELD_BY_RESTORE = "operate/recovery.md", "The batches and cron jobs of the backup are **held**"
     RESTORE_AWAITS_HOSTS = "operate/recovery.md", "No task of any job starts until all hosts are back"
     NEWER_THAN_BACKUP = "operate/recovery.md", "keeps its running tasks, but starts no other tasks"
-    LOST_TOO_OFTEN = "work/batches.md", "unless three hosts in a row were lost under it"
+    LOST_TOO_OFTEN = "work/batches.md", "unless three different hosts were lost under it"
 
     # Why a process may be killed.
     CANCELLED = "work/batches.md", "mesos-actor cancel count"

@@ -134,7 +134,8 @@ def excuse_of(room: Room, request: Request) -> Exemption | None:
     ended = [process for process in facts.of_job[request.job] if process.end_s <= room.time_s]
     if file.at_most_one and any(host.gone_s <= room.time_s for host in facts.record.hosts):
         return Exemption.AWAITS_LOST_COPY
-    losses = Counter(process.index for process in ended if facts.may_be_given_up(process, process.end_s + 1))
+    lost = {(process.index, process.host) for process in ended if facts.may_be_given_up(process, process.end_s + 1)}
+    losses = Counter(index for index, _ in lost)
     if 0 < file.max_agent_losses <= max(losses.values(), default=0):
         return Exemption.LOST_TOO_OFTEN
     return None

@@ -19,6 +19,7 @@ from ....protocol.ownership import DRAIN, EVICTORS
 from ....protocol.task_state import Reason, TaskState
 from ....protocol.validation.hosts import MAX_CUT_OFFS
 from ....protocol.validation.network import taken_port
+from ..lost_hosts import FORGIVE_US, LostHosts, after_running, are_too_many, give_up_text, is_host_lost, with_host
 from .requeues import is_unfinished
 
 if TYPE_CHECKING:  # reading records needs no specs
@@ -68,7 +69,7 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
     losses: int = 0
     """Consecutive losses."""
     agent_losses: int = 0
-    """How many of those losses included the loss of the agent."""
+    """Only keeps its place in the records of 0.4.0, which counted lost hosts without telling them apart."""
     awaits_retry: bool = False
     """Whether the end of this attempt has been counted. A restarted scheduler must not count the end again."""
     restarts: int = 0
@@ -82,6 +83,9 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
     """Whether this attempt was queued behind its dependency, which is not known to have finished."""
     cut_offs: int = 0
     """Attempts that have ended as CUT_OFF since the last one that counted."""
+    lost_hosts: LostHosts = ()
+    running_since_us: int = 0
+    """While there are lost hosts: since when this attempt has run without forgiving one."""
 
 
 def counts_as_loss(status: Status) -> bool:
@@ -98,8 +102,7 @@ def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> AttemptE
         return AttemptEnd.DROPPED
     if state in LOST and status.killed_by == DRAIN:  # the loss was announced
         return AttemptEnd.EVICTED
-    # If a host goes down and returns quickly, the only sign is the unknown exit status of its tasks.
-    if state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN:
+    if is_host_lost(status):
         return AttemptEnd.HOST_LOST
     if state in LOST:
         return AttemptEnd.LOST
@@ -117,6 +120,17 @@ def end_of_gang(ends: Iterable[AttemptEnd]) -> AttemptEnd:
     return min(set(ends), key=list(AttemptEnd).index)
 
 
+def with_time_run(record: InstanceRecord, status: Status) -> InstanceRecord:
+    """Return the record without the lost hosts that its attempt has forgiven by the time of `status`."""
+    now_us = status.unreachable_since_us or status.timestamp_us
+    if not record.running_since_us:
+        return replace(record, running_since_us=now_us) if status.state is TaskState.RUNNING else record
+
+    left = after_running(record.lost_hosts, now_us - record.running_since_us)
+    used_us = (len(record.lost_hosts) - len(left)) * FORGIVE_US
+    return replace(record, lost_hosts=left, running_since_us=record.running_since_us + used_us)
+
+
 def after_end(record: InstanceRecord, end: AttemptEnd, spec: TaskSpec) -> InstanceRecord:
     """Return the instance's record with this end counted. It is `done`, `failed`, or awaits a retry."""
     if end is AttemptEnd.FINISHED:
@@ -124,7 +138,7 @@ def after_end(record: InstanceRecord, end: AttemptEnd, spec: TaskSpec) -> Instan
     if end is not AttemptEnd.DROPPED:
         record = replace(record, restarts=record.restarts + 1)
     if end is AttemptEnd.HOST_LOST:
-        record = replace(record, agent_losses=record.agent_losses + 1)
+        record = replace(record, lost_hosts=with_host(record.lost_hosts, record.agent_id, spec.max_agent_losses))
     if end is AttemptEnd.CUT_OFF:
         record = replace(record, cut_offs=record.cut_offs + 1)
         if record.cut_offs >= MAX_CUT_OFFS:
@@ -132,19 +146,19 @@ def after_end(record: InstanceRecord, end: AttemptEnd, spec: TaskSpec) -> Instan
 
     runs_again = True  # an eviction or a drop costs nothing
     if end is AttemptEnd.UNFINISHED and record.requeues < spec.requeues:
-        record = replace(record, requeues=record.requeues + 1, losses=0, agent_losses=0)
+        record = replace(record, requeues=record.requeues + 1, losses=0, lost_hosts=())
     elif end in (AttemptEnd.UNFINISHED, AttemptEnd.FAILED, AttemptEnd.INVALID):
-        record = replace(record, failures=record.failures + 1, losses=0, agent_losses=0)
+        record = replace(record, failures=record.failures + 1, losses=0, lost_hosts=())
         runs_again = record.failures <= spec.retries and end is not AttemptEnd.INVALID
     elif end in (AttemptEnd.HOST_LOST, AttemptEnd.LOST, AttemptEnd.WITH_GANG):
         record = replace(record, losses=record.losses + 1)
-        runs_again = record.losses <= MAX_LOSSES and not has_lost_too_many_agents(record, spec)
+        runs_again = record.losses <= MAX_LOSSES and not are_too_many(record.lost_hosts, spec.max_agent_losses)
 
     if runs_again and end in (AttemptEnd.UNFINISHED, AttemptEnd.FAILED):
         record = replace(record, cut_offs=0)
 
     state = "launched" if runs_again else "failed"
-    return replace(record, state=state, awaits_retry=runs_again, end=None, why="", is_chained=False)
+    return replace(record, state=state, awaits_retry=runs_again, end=None, why="", is_chained=False, running_since_us=0)
 
 
 def with_refusal(record: InstanceRecord, task_id: str, why: str) -> InstanceRecord:
@@ -153,11 +167,6 @@ def with_refusal(record: InstanceRecord, task_id: str, why: str) -> InstanceReco
     if not why.startswith(REFUSED):
         return record
     return replace(record, why=why.replace(task_id, "...")[:MAX_REFUSAL_CHARS])
-
-
-def has_lost_too_many_agents(record: InstanceRecord, spec: TaskSpec) -> bool:
-    """Whether the instance may be what brings its hosts down."""
-    return 0 < spec.max_agent_losses <= record.agent_losses
 
 
 def failure_text(name: str, record: InstanceRecord, why: str) -> str:
@@ -169,16 +178,8 @@ def failure_text(name: str, record: InstanceRecord, why: str) -> str:
             f"{name} is not launched again: {record.cut_offs} hosts in a row have reached their pool's lifetime while "
             "they ran it; give it a time_limit, so that it starts only on a host that lasts that long"
         )
-    if record.agent_losses:
-        return agents_lost(name, record.agent_losses, record.agent_id)
+    if record.lost_hosts:
+        return give_up_text(name, record.lost_hosts)
     if why.startswith("failed: "):  # the outcome begins with that word
         return name + why.removeprefix("failed")
     return f"{name} {why}"
-
-
-def agents_lost(name: str, count: int, last: AgentId) -> str:
-    """The message that explains why `name` is not relaunched."""
-    return (
-        f"{name} is not launched again: {count} agents in a row were lost while they ran it, last {last}; "
-        "see what it does to its host, or raise max_agent_losses"
-    )

@@ -32,6 +32,7 @@ from ....protocol.messages.values import Launch, Offer, OutputFile, Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Source, TaskState, is_terminal
 from ....protocol.validation.task_queue import MAX_QUEUED_INDEXES, MAX_SLOTS, is_queue_drop, patterns_error
+from ..lost_hosts import without_host
 from ..scoring import Placement, Sites, has_zone
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
@@ -46,6 +47,7 @@ from .attempts import (
     end_of_gang,
     failure_text,
     with_refusal,
+    with_time_run,
 )
 from .group import TRIAL_INSTANCES, Group
 from .order import FAILURE, OVER, STOPPED, BatchOrder
@@ -457,6 +459,10 @@ class BatchState(BatchOrder):
             return False
 
         self._unconfirmed.discard(status.task_id)
+        record = self.instances[instance]
+        if record.lost_hosts and (forgiven := with_time_run(record, status)) != record:
+            self.instances.put(instance, forgiven)
+
         group = self.group_of(status.task_id)
         if status.state is TaskState.UNREACHABLE and self._may_await(group, status):
             self._mark_away(group, status)
@@ -579,8 +585,9 @@ class BatchState(BatchOrder):
             return
         for index in self.groups[name].indexes_sharing_fate(returned_index):
             record = self.instances[name, index]
-            if record.agent_losses:
-                self.instances.put((name, index), replace(record, agent_losses=record.agent_losses - 1))
+            if status.agent_id in record.lost_hosts:
+                lost_hosts = without_host(record.lost_hosts, status.agent_id)
+                self.instances.put((name, index), replace(record, lost_hosts=lost_hosts))
 
     # -- attempts that a restored log lacks -------------------------------------------------------------------------
 

@@ -22,8 +22,8 @@ from ....protocol.messages.values import Status, Task
 from ....protocol.ownership import DRAIN, PREEMPTION
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import NEVER_RAN, Reason, TaskState, is_terminal
-from ..batch.attempts import agents_lost
 from ..batch.state import remember
+from ..lost_hosts import LostHosts, after_running, are_too_many, give_up_text, is_host_lost, with_host, without_host
 from ..scoring import Sites
 from ..specs.services import STOP_FIRST, ServiceSpec
 from .crashes import Crash, CrashLog
@@ -36,8 +36,6 @@ GONE_FOR_US = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN})
 """Not terminal for Mesos, but the slot must be refilled."""
 OWN_FAULT = frozenset({TaskState.FAILED, TaskState.FINISHED, TaskState.ERROR})
 """States that count as the copy's own failure, including FINISHED: a service's task must not exit."""
-HARMLESS_US = 24 * 3_600 * 1_000_000
-"""A copy that has run this long on an agent is not blamed for the loss of that agent."""
 MAX_FAILING_US = 10 * 60 * 1_000_000
 """A copy that keeps failing gives up its room at its first failure after this time."""
 
@@ -109,7 +107,7 @@ class Copy(msgspec.Struct, array_like=True):
     """Whether a kill was requested."""
     ports: tuple[int, ...] = ()
     agent_losses: int = 0
-    """Agents lost in a row while they ran this copy."""
+    """Only keeps its place in the records of 0.4.0, which counted lost hosts without telling them apart."""
     given_up: str = ""
     """Why the copy is not relaunched until the service is applied again."""
     is_stale: bool = False
@@ -134,6 +132,7 @@ class Copy(msgspec.Struct, array_like=True):
     """The ids of the slot's own volumes that may hold data."""
     lost_volumes: tuple[str, ...] = ()
     """Those of them that were found missing. The slot stays empty until its owner says how to go on (volumes.py)."""
+    lost_hosts: LostHosts = ()
 
 
 def is_ready(copy: Copy) -> bool:
@@ -467,7 +466,8 @@ class ServiceCopies:
         copy.unready_parts = successor.unready_parts
         copy.is_host_ephemeral = successor.is_host_ephemeral
         copy.away = None
-        copy.failures = copy.not_before_us = copy.agent_losses = 0
+        copy.failures = copy.not_before_us = 0
+        copy.lost_hosts = ()
         copy.ending = False
         copy.is_stale = False
         copy.given_up = ""
@@ -528,8 +528,8 @@ class ServiceCopies:
             return
 
         copy = self.lost.pop(status.task_id, None)
-        if copy is not None and copy.agent_losses:
-            copy.agent_losses -= 1
+        if copy is not None and status.agent_id in copy.lost_hosts:
+            copy.lost_hosts = without_host(copy.lost_hosts, status.agent_id)
             copy.given_up = ""
             self._persist(copy)
 
@@ -582,16 +582,7 @@ class ServiceCopies:
         elif is_refused(status) or (status.state is TaskState.DROPPED and self.spec.volumes):
             copy.not_before_us = now_us + self.backoff_us  # with a volume, it has only the agent that has dropped it
 
-        if status.state is not TaskState.UNREACHABLE:
-            copy.agent_losses = 0
-        elif not copy.ending and status.killed_by != DRAIN:
-            if _uptime_us(copy, now_us) > HARMLESS_US:
-                copy.agent_losses = 0
-            copy.agent_losses += 1
-            remember(self.lost, copy.task_id, copy)
-            if 0 < self.spec.max_agent_losses <= copy.agent_losses:
-                copy.given_up = agents_lost(f"copy {copy.index}", copy.agent_losses, status.agent_id)
-
+        self._count_lost_host(copy, status, now_us)
         if status.state is TaskState.UNREACHABLE and not copy.ending:
             copy.away = Copy(copy.index, failures=earlier_failures)
             move_task(copy, copy.away)
@@ -602,6 +593,21 @@ class ServiceCopies:
         copy.ports = ()
         copy.is_stale = False
         self._persist(copy)
+
+    def _count_lost_host(self, copy: Copy, end: Status, now_us: int) -> None:
+        copy.lost_hosts = after_running(copy.lost_hosts, _uptime_us(copy, now_us))
+        if not is_host_lost(end):
+            if is_own_fault(end) or copy.ending:
+                copy.lost_hosts = ()
+            return
+        if copy.ending or end.killed_by == DRAIN:
+            return
+
+        copy.lost_hosts = with_host(copy.lost_hosts, copy.agent_id, self.spec.max_agent_losses)
+        if end.state is TaskState.UNREACHABLE:
+            remember(self.lost, copy.task_id, copy)
+        if are_too_many(copy.lost_hosts, self.spec.max_agent_losses):
+            copy.given_up = give_up_text(f"copy {copy.index}", copy.lost_hosts)
 
     def set_volumes(self, copy: Copy, used: Iterable[str], lost: Iterable[str]) -> None:
         """Change the slot's `used_volumes` and `lost_volumes`."""

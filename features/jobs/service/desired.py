@@ -19,11 +19,13 @@ from ....protocol.task_state import TaskState
 from ..scoring import SPREAD
 from ..specs.fields import MAX_COPIES
 from ..specs.services import STOP_FIRST, ServiceSpec
-from .copies import HARMLESS_US, Copy, ServiceCopies, Successor, Trial, is_over, is_ready
+from .copies import Copy, ServiceCopies, Successor, Trial, is_over, is_ready
 from .version import MAIN, Version
 
 MAX_REVISIONS = 10
 """The latest versions, to which `rollback --to` can return."""
+SEASONED_US = 24 * 3_600 * 1_000_000
+"""A version that breaks down later than this after its rollout still counts as good."""
 MAX_EXCUSED = 1_000
 GOOD = "good"
 FAILED = "failed"
@@ -142,7 +144,7 @@ class DesiredService(ServiceCopies):
         ready = [copy for copy in self.slots() if copy.version == self.version and is_ready(copy)]
         works = not all(self.failures(copy, self.now_us) for copy in ready)
         revision = self.history.get(self.version)
-        is_seasoned = revision is None or self.now_us - revision.at_us > HARMLESS_US
+        is_seasoned = revision is None or self.now_us - revision.at_us > SEASONED_US
         if self.is_proven and (works or is_seasoned or not self.members):
             return self.wanted
 
@@ -364,7 +366,7 @@ class DesiredService(ServiceCopies):
                 copy.failures = copy.not_before_us = 0
                 if copy.given_up:
                     copy.given_up = ""
-                    copy.agent_losses = 0
+                    copy.lost_hosts = ()
                 self._persist(copy)
 
     def restart(self) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.messages.values import Status
 from ....protocol.task_state import TaskState, must_be_killed
+from ..lost_hosts import without_host
 from .copies import Copy, Successor, holder_of, move_task
 from .drain import MovableService
 from .state import part_of
@@ -82,7 +83,7 @@ class ReturningService(MovableService):
         self.lost.pop(away.task_id, None)
         move_task(away, copy)
         copy.failures = away.failures
-        copy.agent_losses = max(0, copy.agent_losses - 1)
+        copy.lost_hosts = without_host(copy.lost_hosts, copy.agent_id)
         copy.given_up = ""
         self.by_task[copy.task_id] = copy
         if self.spec.every_host:

@@ -14,6 +14,7 @@ from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.environment import INDEX
 from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from mesos_actor.protocol.validation.rules import task_error
@@ -96,13 +97,38 @@ def test_a_lost_task_is_tried_again_without_counting() -> None:
     assert batch.outcome == "finished"
 
 
+def offer_of(host: str) -> Offer:
+    return msgspec.structs.replace(offer(), agent_id=AgentId(host))
+
+
+@pytest.mark.parametrize("state_of_loss", [TaskState.UNREACHABLE, TaskState.FAILED])
+@pytest.mark.parametrize(
+    ("hosts", "ran_h", "fails"), [("aaaaa", 0, False), ("ababa", 0, False), ("abc", 7, True), ("abcde", 8, False)]
+)
+def test_different_hosts_count_and_running_forgives(
+    hosts: str, ran_h: int, fails: bool, state_of_loss: TaskState
+) -> None:
+    batch = state({"name": "t"})
+    kept: dict[str, bytes] = {}
+    for day, host in enumerate(hosts, 1):  # the time in the queue forgives nothing
+        (task,) = batch.place(offer_of(host))
+        start_us = day * 86_400_000_000
+        batch.apply_status(msgspec.structs.replace(status(task, TaskState.RUNNING), timestamp_us=start_us))
+        kept |= store(batch)
+        batch = BatchState(batch.spec, kept)
+        loss = status(task, state_of_loss, reason=Reason.EXIT_STATUS_UNKNOWN)
+        batch.apply_status(msgspec.structs.replace(loss, timestamp_us=start_us + ran_h * 3_600_000_000))
+
+    assert bool(batch.outcome) == fails
+
+
 def test_a_task_whose_end_nobody_saw_is_tried_again_without_counting() -> None:
     """Its host went down and is back before it was given up, or its launcher was killed."""
     batch = state({"name": "t", "max_agent_losses": 2})
     unseen = Reason.EXIT_STATUS_UNKNOWN
     (task,) = batch.place(offer())
     batch.apply_status(status(task, TaskState.FAILED, "the host was restarted", unseen))
-    (task,) = batch.place(offer())
+    (task,) = batch.place(offer_of("b"))
     assert not batch.outcome
 
     batch.apply_status(status(task, TaskState.FAILED, "the host was restarted", unseen))
@@ -291,8 +317,8 @@ def test_an_instance_that_is_always_lost_fails_the_batch() -> None:
 
 def test_a_task_that_keeps_losing_its_agents_is_not_launched_again() -> None:
     batch = state({"name": "t", "retries": 9})
-    for _ in range(2):
-        (task,) = batch.place(offer())
+    for host in "ab":
+        (task,) = batch.place(offer_of(host))
         batch.apply_status(status(task, TaskState.UNREACHABLE))
         (task,) = batch.place(offer())
         batch.apply_status(status(task, TaskState.DROPPED))  # it never ran there
@@ -309,10 +335,11 @@ def test_a_task_that_keeps_losing_its_agents_is_not_launched_again() -> None:
 def test_an_agent_that_was_only_away_is_not_counted(later: TaskState) -> None:
     batch = state({"name": "t"})
     (task,) = batch.place(offer())
-    for _ in range(9):
+    for host in "bcdefghij":
+        returned = msgspec.structs.replace(status(task, later), agent_id=batch.agent_of(task.task_id))
         batch.apply_status(status(task, TaskState.UNREACHABLE))
-        (replacement,) = batch.place(offer())
-        assert not batch.apply_status(status(task, later))
+        (replacement,) = batch.place(offer_of(host))
+        assert not batch.apply_status(returned)
         task = replacement
 
     assert batch.outcome == "" and list(batch.running) == [task.task_id]
@@ -320,8 +347,8 @@ def test_an_agent_that_was_only_away_is_not_counted(later: TaskState) -> None:
 
 def test_a_batch_may_go_on_whatever_becomes_of_its_agents() -> None:
     batch = state({"name": "t", "max_agent_losses": 0})
-    for _ in range(9):
-        (task,) = batch.place(offer())
+    for host in "abcdefghi":
+        (task,) = batch.place(offer_of(host))
         batch.apply_status(status(task, TaskState.UNREACHABLE))
 
     assert batch.waiting()

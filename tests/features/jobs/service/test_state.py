@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
+from mesos_actor.features.jobs.lost_hosts import FORGIVE_US
 from mesos_actor.features.jobs.service import state as service_state
-from mesos_actor.features.jobs.service.copies import HARMLESS_US
 from mesos_actor.features.jobs.service.state import ServiceState
-from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.ids import AgentId, TaskId
 from mesos_actor.protocol.message_sizes import task_bytes
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
@@ -155,7 +156,7 @@ def lose_agents(service: ServiceState, count: int, now: int = 10 * S) -> str:
     for number in range(count):
         task_id = service.copies[0].task_id
         note(service, task_id, TaskState.UNREACHABLE, now + number)
-        service.place(offer(), now + number)
+        service.place(replace(offer(), agent_id=AgentId(f"after-{task_id}")), now + number)
     return task_id
 
 
@@ -177,21 +178,22 @@ def test_a_copy_that_may_be_what_ends_its_agents_is_given_up_until_the_service_i
 def test_an_agent_that_comes_back_with_its_copy_was_not_lost() -> None:
     service = running()
     last = lose_agents(service, 3)
-    note(service, last, TaskState.RUNNING, 11 * S)
+    agent_id = service.copies[0].lost_hosts[-1]
+    service.apply_status(Status(TaskId(last), TaskState.RUNNING, Source.AGENT, agent_id=agent_id), 11 * S)
 
     assert [copy.index for copy in service.empty_slots(11 * S)] == [0]
-    assert service.copies[0].agent_losses == 2
+    assert len(service.copies[0].lost_hosts) == 2
 
 
 def test_a_day_of_running_resets_a_copys_count_of_lost_agents() -> None:
     service = running()
     for day in range(1, 6):
         task_id = service.copies[0].task_id
-        note(service, task_id, TaskState.UNREACHABLE, day * 2 * HARMLESS_US)
-        (task,) = service.place(offer(), day * 2 * HARMLESS_US)
-        note(service, task.task_id, TaskState.RUNNING, day * 2 * HARMLESS_US)
+        note(service, task_id, TaskState.UNREACHABLE, day * 3 * FORGIVE_US)
+        (task,) = service.place(replace(offer(), agent_id=AgentId(f"h{day}")), day * 3 * FORGIVE_US)
+        note(service, task.task_id, TaskState.RUNNING, day * 3 * FORGIVE_US)
 
-    assert service.copies[0].agent_losses == 1
+    assert len(service.copies[0].lost_hosts) == 1
 
 
 def test_an_unready_copy_shows_the_latest_reason_that_its_agent_gave() -> None:

@@ -1,0 +1,54 @@
+"""Tells a task that brings its hosts down from one that was unlucky. Batches, gangs and services share this rule.
+
+One host that crashes again and again says nothing about a task, so only different hosts count. And a task that runs for
+months will meet several power cuts, so running forgives.
+"""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from ...protocol.ids import AgentId
+from ...protocol.messages.values import Status
+from ...protocol.task_state import Reason, TaskState
+
+FORGIVE_US = 8 * 3_600 * 1_000_000
+"""An attempt forgives one earlier loss for each such time that it runs."""
+
+LostHosts: TypeAlias = tuple[AgentId, ...]
+"""The different agents that were lost under one instance or copy, oldest first."""
+
+
+def is_host_lost(status: Status) -> bool:
+    """If a host goes down and returns quickly, the only sign is the unknown exit status of its tasks."""
+    return status.state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN
+
+
+def without_host(lost: LostHosts, agent_id: AgentId) -> LostHosts:
+    """Return the losses without that of a host that was only cut off."""
+    return tuple(other for other in lost if other != agent_id)
+
+
+def with_host(lost: LostHosts, agent_id: AgentId, limit: int) -> LostHosts:
+    """Return the losses with this one. `limit` is the key `max_agent_losses`; with 0, nothing is counted."""
+    if not limit:
+        return ()
+    return (*without_host(lost, agent_id), agent_id)
+
+
+def after_running(lost: LostHosts, ran_us: int) -> LostHosts:
+    """Return the losses that are not forgiven by an attempt that has run for so long."""
+    return lost[max(0, ran_us) // FORGIVE_US :]
+
+
+def are_too_many(lost: LostHosts, limit: int) -> bool:
+    """Whether the task may be what brings its hosts down."""
+    return 0 < limit <= len(lost)
+
+
+def give_up_text(name: str, lost: LostHosts) -> str:
+    """Explain why `name` is not launched again."""
+    return (
+        f"{name} is not launched again: {len(lost)} agents in a row were lost while they ran it, last {lost[-1]}; "
+        "see what it does to its host, or raise max_agent_losses"
+    )

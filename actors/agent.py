@@ -40,6 +40,7 @@ from ..protocol.messages.containers import (
     ReportSlowStarts,
     SlowContainer,
 )
+from ..protocol.messages.health import AcceptResources, CheckHost
 from ..protocol.messages.records import AgentIdentityRecord
 from ..protocol.messages.reload import ApplySettings
 from ..protocol.messages.values import AgentInfo
@@ -59,7 +60,7 @@ from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import Executors
 from .agent_parts.file_syncs import FileSyncs
 from .agent_parts.gpu_use import GpuUse
-from .agent_parts.health import Health
+from .agent_parts.health import HEALTH, Health
 from .agent_parts.idle_limits import IdleLimits
 from .agent_parts.image_lookups import ImageLookups
 from .agent_parts.launches import CONTAINERIZER
@@ -73,6 +74,7 @@ from .agent_parts.task_kills import TaskKills
 from .agent_parts.task_queues import TaskQueues
 from .agent_parts.tasks import Tasks
 from .agent_parts.update_streams import UpdateStreams
+from .agent_parts.uptime import Uptime
 from .agent_parts.workload import Workload
 from .composition import Composition, Extensions, timer
 from .conditions import Conditions
@@ -102,6 +104,7 @@ PARTS = (
     DiskPressure,
     FileSyncs,
     Health,
+    Uptime,
     GpuUse,
     IdleLimits,
     ExecSessions,
@@ -161,6 +164,7 @@ class Agent(Actor):
             settings, self.workload, self.conditions, self._forget_sandboxes, self.tasks.on_launch_failed
         )
         self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources)
+        self.uptime = Uptime(settings, self.registration, self.workload, self.conditions)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
 
         # Earlier parts reach later ones through callbacks.
@@ -244,6 +248,7 @@ class Agent(Actor):
         self.oversubscription.begin(ctx)
         self.departure.begin(ctx)
         self.health.begin(ctx)
+        self.uptime.begin(ctx)
         if records:
             self.resources.load(ctx, records.get(RESOURCES_KEY))
             self.recovery.load(ctx, records, self.registration.agent_id)
@@ -273,6 +278,8 @@ class Agent(Actor):
         """All task states are recovered: register, without waiting for executors."""
         has_left_out = self.recovery.is_late and any(map(self.recovery.may_be_queued, self.workload.runs()))
         if self.recovery.running:
+            if self.syncs.has_containers_of_earlier_boot:
+                self.uptime.note_reboot(ctx)
             message = self.syncs.without_unsafe_successes(ctx, message)
             self.shutdown.resume(ctx, message)
         if self.recovery.on_recovered(ctx, message):
@@ -396,6 +403,7 @@ class Agent(Actor):
     def on_ping(self, ctx: Context, sender: Address, message: Ping) -> None:
         """Answer the master's liveness check."""
         self.registration.on_ping(ctx, sender, message, self._pong())
+        self.uptime.check_disk(ctx)
 
     def _pong(self) -> Pong:
         return Pong(
@@ -426,6 +434,11 @@ class Agent(Actor):
     def on_report_condition(self, ctx: Context, _sender: Address, message: ReportCondition) -> None:
         """A port reports or clears a problem with this host."""
         self.conditions.apply_report(ctx, message)
+
+    @handles(AcceptResources, sender=Sender.LEADER)
+    def on_accept_resources(self, ctx: Context, _sender: Address, _message: AcceptResources) -> None:
+        self.health.accept_resources(ctx)
+        self.uptime.forget_crashes(ctx)
 
     @handles(ReportSlowStarts, sender=Sender.PORT)
     def on_report_slow_starts(self, ctx: Context, _sender: Address, message: ReportSlowStarts) -> None:
@@ -504,6 +517,7 @@ class Agent(Actor):
         if message.reason in ("full", "fetch-full"):
             self.disk.on_refused(ctx, message)
         elif message.reason == "host":
+            ctx.send_at_once(HEALTH, CheckHost())
             self.health.after_count(ctx, message.container_id, partial(self.tasks.on_launch_failed, message=message))
         else:
             self.tasks.on_launch_failed(ctx, message)
@@ -529,7 +543,8 @@ class Agent(Actor):
         """Collect the sandboxes whose time is over."""
         in_use = self.workload.sandboxes_in_use()
         owned = self.workload.owners.frameworks()
-        ctx.send(SANDBOX, CollectGarbage(self.settings.gc_delay_ms, in_use, owned, tuple(self.disk.unfetched())))
+        max_age_ms = self.uptime.sandbox_max_age_ms(ctx)
+        ctx.send(SANDBOX, CollectGarbage(max_age_ms, in_use, owned, tuple(self.disk.unfetched())))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
 
     def on_stop(self, ctx: Context) -> None:

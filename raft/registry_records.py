@@ -50,7 +50,7 @@ VERSION = 9
 The rules below BASE_VERSION serve only to replay a log of 0.4.0, which began at version 1 again after each restore.
 Other rules would give the jobs in such a log other ids."""
 MAX_AGENTS = 100_000
-"""Agents of every state; when full, the longest unreachable one is forgotten (Mesos: --registry_max_agent_count)."""
+"""Agents of every state; when full, a lost ephemeral one is forgotten (Mesos: --registry_max_agent_count)."""
 MAX_FRAMEWORKS = 10_000
 """Live frameworks; at the limit, a new one is refused. From version 7 on, batches do not count."""
 MAX_BATCHES = 100_000

@@ -203,7 +203,7 @@ def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAge
         return NotApplied("full", problem)
     removed: tuple[str, ...] = ()
     if len(state.agents) >= state.max_agents:
-        forgettable = _oldest((r for r in state.agents.values() if r.state == "unreachable"), 1)
+        forgettable = _oldest((r for r in state.agents.values() if _may_forget(state, r)), 1)
         if not forgettable:
             return NotApplied(
                 "full",
@@ -750,10 +750,14 @@ def _set_secret(state: RegistryState, _cluster: ClusterRecord, command: SetSecre
     return Applied((record,), state.make_room())
 
 
+def _may_forget(state: RegistryState, agent: AgentRecord) -> bool:
+    """A forgotten agent cannot return, and the work directory of a lasting one has homes, volumes and results."""
+    return agent.state == "unreachable" and (agent.info.ephemeral or state.version < 9)
+
+
 def _collect(state: RegistryState, _cluster: ClusterRecord, command: CollectRecords) -> Applied | NotApplied:
     before = command.before_us
-    # An agent with volumes stays: once forgotten it cannot return, and a service would start on an empty volume.
-    agents = [r for r in state.agents.values() if r.state == "unreachable" and r.since_us < before and r.volumes == ()]
+    agents = [r for r in state.agents.values() if _may_forget(state, r) and r.since_us < before and r.volumes == ()]
     frameworks = [r for r in state.frameworks.values() if r.removed and not r.awaits_history and r.since_us < before]
     invitations = [invitation for _, invitation in sorted(state.invitations.items()) if invitation.expires_us < before]
     return Applied((), (*map(state.drop, agents), *map(state.drop, frameworks), *map(state.drop, invitations)))

@@ -15,9 +15,9 @@ from collections.abc import Callable, Container
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, ContainerId, address, local
+from ...protocol.ids import Address, ContainerId, local
 from ...protocol.messages.containers import KillContainer
-from ...protocol.messages.health import FEWER_RESOURCES, GPUS, AcceptResources, CountGpus, GpusCounted
+from ...protocol.messages.health import FEWER_RESOURCES, GPUS, CountGpus, GpusCounted
 from ...protocol.resources.bundle import MILLI, Resources
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
@@ -109,13 +109,11 @@ class Health:
         if not lost:
             self._remember_resources(ctx)
             return
-        # The cluster of one host has no other host to which the work could go.
-        is_alone = self._settings.masters == (address(ctx.node, "master"),)
         text = f"the host has come back with {', '.join(lost)}"
-        self._conditions.report(ctx, FEWER_RESOURCES, text, blocks_launches=not is_alone)
+        self._conditions.report(ctx, FEWER_RESOURCES, text, blocks_launches=not self._registration.is_only_host)
 
-    @handles(AcceptResources, sender=Sender.LEADER)
-    def on_accept_resources(self, ctx: Context, _sender: Address, _message: AcceptResources) -> None:
+    def accept_resources(self, ctx: Context) -> None:
+        """Take what the host has now as right."""
         self._remember_resources(ctx)
         self._conditions.clear(ctx, FEWER_RESOURCES)
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 import msgspec
 
 from ...protocol.backoff import Backoff
-from ...protocol.ids import Address, AgentId, Node, Term, node_of
+from ...protocol.ids import Address, AgentId, Node, Term, address, node_of
 from ...protocol.known_masters import KnownMasters
 from ...protocol.location import known
 from ...protocol.message_sizes import MAX_ORDER_BYTES
@@ -111,6 +111,11 @@ class Registration:
     @property
     def agent_id(self) -> AgentId:
         return self.identity.agent_id
+
+    @property
+    def is_only_host(self) -> bool:
+        """Whether this is the cluster of one host, which has no other host to which work could go."""
+        return self._settings.masters == (address(self.node, "master"),)
 
     def load(self, ctx: Context, identity: AgentIdentityRecord | None) -> None:
         """Load the identity. Without a record, generate a registration id and persist it before it is sent."""

@@ -31,7 +31,7 @@ from ...protocol.ids import (
 )
 from ...protocol.messages.base import Message
 from ...protocol.messages.bounds import MAX_FEW
-from ...protocol.messages.health import OBSTACLES
+from ...protocol.messages.health import DISK_HANGS, OBSTACLES
 from ...protocol.messages.hosts import HOST_STOPS, MachineId, Maintenance
 from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, claimed_properties, is_batch
 from ...protocol.messages.quotas import Quota
@@ -212,8 +212,8 @@ class ClusterState:
         self.withheld: dict[AgentId, frozenset[FrameworkId]] = {}
         #: the agents with one of the conditions in OBSTACLES
         self.impaired: set[AgentId] = set()
-        #: the agents whose last absence began, in this term, with an orderly stop
-        self.stopped: set[AgentId] = set()
+        #: the condition, HOST_STOPS or DISK_HANGS, with which an agent's last absence began in this term
+        self.absences: dict[AgentId, str] = {}
 
     def next_number(self) -> int:
         self.last_number += 1
@@ -365,9 +365,10 @@ class ClusterState:
         self.host_kinds.drop(entry.agent_id)
         self.pop_stopping(entry.agent_id)
         self.impaired.discard(entry.agent_id)
-        self.stopped = {agent_id for agent_id in self.stopped if agent_id in self.inactive_agents} - {entry.agent_id}
-        if entry.has_condition(HOST_STOPS):
-            self.stopped.add(entry.agent_id)
+        self.absences = {name: kind for name, kind in self.absences.items() if name in self.inactive_agents}
+        self.absences.pop(entry.agent_id, None)
+        for kind in filter(entry.has_condition, (HOST_STOPS, DISK_HANGS)):
+            self.absences[entry.agent_id] = kind
         self.vacating.pop(entry.agent_id, None)
         self.ephemeral.pop(entry.agent_id, None)
         self.not_reregistered.pop(entry.agent_id, None)

@@ -14,7 +14,19 @@ from ...protocol.access import DEFAULT_ROLE
 from ...protocol.ids import AgentId, FrameworkId, TaskId, id_number, node_of
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.containers import ONLY_LOOPBACK
-from ...protocol.messages.health import ENGINE, FEWER_RESOURCES, FIREWALL, GPUS, HEALTH_CHECK, NOEXEC, UNCHECKED
+from ...protocol.messages.health import (
+    CRASHES,
+    DISK_HANGS,
+    ENGINE,
+    FEWER_RESOURCES,
+    FIREWALL,
+    GPUS,
+    HEALTH_CHECK,
+    NOEXEC,
+    PYTHON,
+    UNCHECKED,
+)
+from ...protocol.messages.hosts import HOST_STOPS
 from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.registry import AgentRecord
@@ -80,6 +92,9 @@ _CONDITIONS = {
     ),
     FIREWALL: ("a firewall that drops forwarded packets", "Let the firewall forward to and from the links ma*."),
     ENGINE: ("a Docker Engine that does not answer", "Start the engine. Until then, its tasks go to other hosts."),
+    DISK_HANGS: ("a disk that hangs", "Check the disk. After three minutes, the host's work may move to other hosts."),
+    PYTHON: ("a Python that does not start", "Repair the installation, and restart the agent. Its tasks run on."),
+    CRASHES: ("crashed again and again", "Repair the host. To use it again at once: mesos-actor uncordon"),
     GPUS: ("lost GPUs", "Check the cards and their driver. The GPUs that are left are still used."),
     FEWER_RESOURCES: ("fewer resources than last time", "Repair the host, or accept that with: mesos-actor uncordon"),
 }
@@ -334,10 +349,12 @@ def _unreachable(view: View, superseded: Container[AgentId], unlisted: Container
     lost = [agent for agent in cluster.inactive_agents.values() if agent.state == "unreachable"]
     lost = [agent for agent in lost if not (agent.cordon and agent.cordon.drain) and not cluster.is_down(agent.info)]
     lost = [agent for agent in lost if agent.agent_id not in unlisted]
-    stopped = [agent for agent in lost if agent.agent_id in cluster.stopped and agent.agent_id not in superseded]
-    if stopped:
+    causes = {agent_id: kind for agent_id, kind in cluster.absences.items() if agent_id not in superseded}
+    if stopped := [agent for agent in lost if causes.get(agent.agent_id) == HOST_STOPS]:
         yield _stopped(stopped)
-        lost = [agent for agent in lost if agent.agent_id not in cluster.stopped or agent.agent_id in superseded]
+    if hanging := [agent for agent in lost if causes.get(agent.agent_id) == DISK_HANGS]:
+        yield _hanging(hanging)
+    lost = [agent for agent in lost if agent.agent_id not in causes]
     if lost:
         names = [agent.info.hostname for agent in lost]
         has_volumes = any(agent.volumes for agent in lost)
@@ -368,6 +385,21 @@ def _stopped(stopped: Sequence[AgentRecord]) -> Problem:
         since_us=min(agent.since_us for agent in stopped),
         count=len(stopped),
         agent_id=stopped[0].agent_id,
+    )
+
+
+def _hanging(hanging: Sequence[AgentRecord]) -> Problem:
+    names = [agent.info.hostname for agent in hanging]
+    return Problem(
+        kind="agent-unreachable",
+        severity="warning",
+        title=_subject(names, "has a disk that hangs", "have disks that hang"),
+        text=_listed(names) + "Jobs may now run this host's tasks elsewhere.",
+        remedy="Check the disk of the agent's work directory. The host returns by itself when the disk answers.",
+        command=command("hosts"),
+        since_us=min(agent.since_us for agent in hanging),
+        count=len(hanging),
+        agent_id=hanging[0].agent_id,
     )
 
 

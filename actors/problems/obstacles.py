@@ -143,7 +143,11 @@ class ObstacleFinder:
             state = mode
             remedy = "let the host take tasks again"
             line = command("uncordon", name)
-        elif host.has_condition(HOST_STOPS) if isinstance(host, AgentEntry) else host.agent_id in self._cluster.stopped:
+        elif (
+            host.has_condition(HOST_STOPS)
+            if isinstance(host, AgentEntry)
+            else self._cluster.absences.get(host.agent_id) == HOST_STOPS
+        ):
             state = "being stopped" if isinstance(host, AgentEntry) and host.connected else "stopped"
             remedy = "start that host again"
             line = command("why", name)

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from ...isolation.devices.selection import ASSIGNMENTS_DIRECTORY, GpuSelection
 from ...isolation.health.host import check_firewall, check_noexec, measure_host
+from ...isolation.health.interpreter import InterpreterCheck
 from ...isolation.health.port import BUILT_IN_INTERVAL_US, Check, HealthCheck, HealthPort, Meter
 from ...isolation.health.program import HealthProgram, on_daemon_thread
 from ...isolation.host_resources import visible_gpus
@@ -52,7 +53,7 @@ def gpus_of(config: StartConfig, isolation: str) -> Gpus:
 
 def built_in_checks(config: StartConfig, work_dir: Path) -> list[Check]:
     """Return the checks that apply to this agent."""
-    checks: list[Check] = [partial(check_noexec, work_dir.absolute())]
+    checks: list[Check] = [partial(check_noexec, work_dir.absolute()), InterpreterCheck()]
     host = NetworkHost()
     if os.geteuid() == 0 and not host.missing():
         from ...isolation.linux import network_key

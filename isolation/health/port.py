@@ -17,13 +17,13 @@ from ...protocol.durations import exact_text
 from ...protocol.ids import Address, Principal, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ReportCondition
-from ...protocol.messages.health import HEALTH_CHECK, UNCHECKED, CountGpus, GpusCounted
+from ...protocol.messages.health import HEALTH_CHECK, UNCHECKED, CheckHost, CountGpus, GpusCounted
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.senders import Sender, may_send
 
 T = TypeVar("T")
 
-ACCEPTS: Mapping[type[Message], Sender] = {CountGpus: Sender.PORT}
+ACCEPTS: Mapping[type[Message], Sender] = {CheckHost: Sender.PORT, CountGpus: Sender.PORT}
 AGENT = local("agent")
 BUILT_IN_INTERVAL_US = 15_000_000
 NOT_CHECKED_YET = ReportCondition(UNCHECKED, "the health check runs for the first time", blocks_launches=True)
@@ -80,6 +80,7 @@ class HealthPort:
         self._background = background
         self._health_check = health_check
         self._checks = checks
+        self._running_checks: set[Check] = set()
         self._count_gpus = count_gpus
         self._is_closed = False
 
@@ -103,8 +104,8 @@ class HealthPort:
         self._outlet = outlet
         if self._health_check is not None:
             self._run_program(self._health_check)
-        for check in self._checks:
-            self._later(BUILT_IN_INTERVAL_US, partial(self._run_check, check))
+        if self._checks:
+            self._later(BUILT_IN_INTERVAL_US, self._check_regularly)
         if self._count_gpus is not None:
             self._later(BUILT_IN_INTERVAL_US, self._count_regularly)
         for meter in self._meters:
@@ -114,6 +115,8 @@ class HealthPort:
         if isinstance(message, CountGpus) and may_send(ACCEPTS, principal, message):
             self._asked_number = message.number
             self._count()
+        elif isinstance(message, CheckHost) and may_send(ACCEPTS, principal, message):
+            self._run_checks()
         else:
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
 
@@ -161,13 +164,20 @@ class HealthPort:
 
     # -- built-in checks --------------------------------------------------------------------------------------------
 
-    def _run_check(self, check: Check) -> None:
-        self._background(check, partial(self._on_checked, check))
+    def _check_regularly(self) -> None:
+        self._run_checks()
+        self._later(BUILT_IN_INTERVAL_US, self._check_regularly)
+
+    def _run_checks(self) -> None:
+        for check in self._checks:
+            if check not in self._running_checks:
+                self._running_checks.add(check)
+                self._background(check, partial(self._on_checked, check))
 
     def _on_checked(self, check: Check, condition: ReportCondition) -> None:
+        self._running_checks.remove(check)
         if not self._is_closed:
             self._report(condition)
-            self._later(BUILT_IN_INTERVAL_US, partial(self._run_check, check))
 
     def _count_regularly(self) -> None:
         self._count()

@@ -1,5 +1,8 @@
 """The health of a host: between an agent and its port `health`, and from the leader to the agent."""
 
+from collections.abc import Sequence
+from itertools import pairwise
+
 from ..ids import ContainerId, Term
 from .base import Message, Value
 
@@ -17,12 +20,39 @@ GPUS = "gpus"
 """The condition of a host that lacks some of its GPUs. The others are still offered."""
 FEWER_RESOURCES = "fewer-resources"
 """The condition of a host that has come back with less than it had."""
+PYTHON = "python"
+"""The condition of a host on which the agent's helper processes do not start."""
+DISK_HANGS = "disk-hangs"
+"""The condition of a host whose agent has waited for a write for DISK_SLOW_US."""
+DISK_SLOW_US = 30_000_000
+DISK_PATIENCE_US = 150_000_000
+"""After this long with that condition, the host counts as silent. A busy disk can take a minute or two for a sync."""
+CRASHES = "crashes"
+"""The condition of a host that rests after MAX_CRASHES crashes within a day."""
+MAX_CRASHES = 3
+MAX_REST_US = 3_600_000_000
 
 OBSTACLES = {
     FIREWALL: "the host's firewall drops the packets of the network bridge",
     ENGINE: "the host's Docker Engine does not answer",
 }
 """The conditions that keep only some jobs away from a host, and what such a job is told."""
+
+
+def rest_us(crashes_us: Sequence[int]) -> int:
+    """Return how long a host must stay up after the last of these crashes: twice as long as it has between them."""
+    if len(crashes_us) < MAX_CRASHES:
+        return 0
+    longest_us = max(later - earlier for earlier, later in pairwise(crashes_us[-MAX_CRASHES:]))
+    return min(2 * longest_us, MAX_REST_US)
+
+
+class RecordsWritten(Message, frozen=True):
+    """From an agent to itself. It arrives when the agent's earlier records are on disk."""
+
+
+class CheckHost(Message, frozen=True):
+    """A launch has failed because of the host, so run the built-in checks now. Only a change is reported."""
 
 
 class CountGpus(Message, frozen=True):
@@ -85,6 +115,6 @@ class HostMeasured(Message, frozen=True):
 
 
 class AcceptResources(Message, frozen=True):
-    """An operator has uncordoned a host with the condition `fewer-resources`: what it has now is right."""
+    """An operator has uncordoned a host with the condition `fewer-resources` or `crashes`: it is right as it is."""
 
     term: Term

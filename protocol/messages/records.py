@@ -83,6 +83,12 @@ class AgentIdentityRecord(Record, frozen=True):
     """What the drivers last said about the GPUs, so that a restarted agent registers with the same attributes."""
     unsynced_boot_id: str | None = None
     """The boot in which containers may have succeeded whose files are not on disk yet. None: `stop` has synced all."""
+    alive_us: int = 0
+    """When the agent last wrote down that it runs; 0: never."""
+    sandboxes_kept_until_us: int = 0
+    """Until then no sandbox is collected for its age, because the host has been off."""
+    crashes_us: tuple[int, ...] = ()
+    """When the host came back from its latest crashes."""
 
 
 class AgentFrameworkRecord(Record, frozen=True):

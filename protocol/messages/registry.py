@@ -563,7 +563,7 @@ class SetPoolState(Message, frozen=True):
 
 
 class CollectRecords(Message, frozen=True):
-    """Deletes the records of unreachable agents, removed frameworks and expired invitations from before `before_us`."""
+    """Deletes the lost ephemeral agents, removed frameworks and expired invitations from before `before_us`."""
 
     before_us: int
 

@@ -124,11 +124,18 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
     if facts.has_failed_helper(process, time_s):
         return Exemption.HELPERS_FATE
 
-    if is_replaced and facts.may_be_given_up(process, time_s):
+    if (is_replaced or _has_started_after_replacement(facts, process)) and facts.may_be_given_up(process, time_s):
         return Exemption.REPLACED
     if process.ended_by is EndedBy.AGENT and _may_be_removed(facts, process):
         return Exemption.HOST_WAS_REMOVED
     return None
+
+
+def _has_started_after_replacement(facts: Facts, process: Process) -> bool:
+    """Whether the launch has waited on a host that stood still, while another attempt started elsewhere."""
+    stalls = facts.troubles(process.host, process.start_s - IN_FLIGHT_S, process.start_s, TroubleKind.AWAY)
+    others = [other for other in facts.attempts[facts.instance_of[process]] if other.host != process.host]
+    return any(stall.start_s < other.start_s <= process.start_s for stall in stalls for other in others)
 
 
 def _may_be_removed(facts: Facts, process: Process) -> bool:

@@ -162,6 +162,8 @@ class TroubleKind(enum.StrEnum):
     """A message from or to the host is lost, late or repeated."""
     LAUNCH = "launch"
     """The host spoils a launch, or fails its tasks' checks."""
+    REST = "rest"
+    """After its third power cut, a host takes no work for a while (docs/operate/health.md)."""
     PULL = "pull"
     """The host waits for a slow registry."""
     LEADER = "leader"

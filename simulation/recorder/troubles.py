@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ...actors.actor import SECOND_US
+from ...protocol.messages.health import rest_us
 from ..cluster.agents import SimAgent
 from ..cluster.cloud import Weather
 from ..cluster.cluster import SimCluster
@@ -117,11 +118,26 @@ class Troubles:
         elif not is_there and (kind, host) in self._open:
             self._open.pop((kind, host)).end_s = self._sim.now_s
 
+    def _rests_of(self, host: str) -> list[Trouble]:
+        """A rest begins when the host is back, which is at the end of the absence that has the power cut."""
+        absences = [trouble for trouble in self._all if (trouble.kind, trouble.host) == (TroubleKind.AWAY, host)]
+        boots_us = []
+        rests = []
+        for cut in (trouble for trouble in absences if trouble.is_power_cut):
+            back_s = max(absence.end_s for absence in absences if absence.start_s <= cut.end_s)
+            if back_s == NEVER:
+                break
+            boots_us.append(round(back_s * SECOND_US))
+            if length_us := rest_us(boots_us):
+                rests.append(Trouble(TroubleKind.REST, host, back_s, back_s + length_us / SECOND_US))
+        return rests
+
     def read(self) -> list[Trouble]:
         """Return all troubles up to now, in the order of their starts."""
         self.look()
         troubles = [trouble for trouble in self._all if not _is_first_election(trouble)]
         for agent in self._sim.agents:
+            troubles += self._rests_of(agent.name)
             times_s = map(seconds_of, agent.survivors.spoilt_us)
             troubles += (Trouble(TroubleKind.LAUNCH, agent.name, time_s, time_s) for time_s in times_s)
             for wait in agent.survivors.images.waits:

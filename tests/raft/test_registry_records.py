@@ -8,6 +8,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, id_number
 from mesos_actor.protocol.messages.access import Teams
@@ -74,6 +75,7 @@ from mesos_actor.raft.registry_state import apply
 from mesos_actor.raft.rules.command_rules import entry_error
 from tests.raft.registry_samples import CHANGED, F0, FOUND, FRAMEWORK, INFO, OTHER, S0, S1, denied, done, state
 
+RENTED = replace(INFO, ephemeral=True)
 ANY: tuple[Any, ...] = (
     FOUND,
     ReplaceMember("h1:5050", "z", 1),
@@ -157,10 +159,10 @@ def test_a_member_gets_another_disk() -> None:
 def test_ids_are_never_given_twice() -> None:
     s = state()
 
-    assert done(apply(s, AdmitAgent(INFO, "r0", 1))).agent_id == S0
+    assert done(apply(s, AdmitAgent(RENTED, "r0", 1))).agent_id == S0
     apply(s, MarkUnreachable(S0, 1))
     apply(s, CollectRecords(10**18))
-    assert done(apply(s, AdmitAgent(INFO, "r0", 2))).agent_id == S1
+    assert done(apply(s, AdmitAgent(RENTED, "r0", 2))).agent_id == S1
     assert done(apply(s, AdmitFramework(FRAMEWORK, OperationId(""), 1))).framework_id == F0
     assert done(apply(s, AdmitFramework(FRAMEWORK, OperationId(""), 1))).framework_id == "c-0001"
 
@@ -297,13 +299,13 @@ def test_bad_weights(role: str, weight: int, text: str) -> None:
 
 def test_a_full_registry_forgets_the_longest_unreachable_or_refuses() -> None:
     s = state(max_agents=2)
-    apply(s, AdmitAgent(INFO, "r0", 1))
-    apply(s, AdmitAgent(INFO, "r1", 1))
-    assert denied(apply(s, AdmitAgent(INFO, "r2", 2)))[0] == "full"
+    apply(s, AdmitAgent(RENTED, "r0", 1))
+    apply(s, AdmitAgent(RENTED, "r1", 1))
+    assert denied(apply(s, AdmitAgent(RENTED, "r2", 2)))[0] == "full"
     apply(s, MarkUnreachable(S1, 3))
     apply(s, MarkUnreachable(S0, 4))
 
-    outcome = apply(s, AdmitAgent(INFO, "r2", 5))
+    outcome = apply(s, AdmitAgent(RENTED, "r2", 5))
 
     assert isinstance(outcome, Applied)
     assert outcome.removed == ("agent/c-S1",)
@@ -336,10 +338,20 @@ def test_only_so_many_removed_frameworks_are_remembered(monkeypatch: pytest.Monk
     assert outcome.removed == ("framework/c-0000",)
 
 
+def test_a_lasting_host_is_forgotten_neither_with_time_nor_for_room() -> None:
+    s = state(max_agents=1)
+    apply(s, AdmitAgent(INFO, "r0", 1))
+    apply(s, MarkUnreachable(S0, 2))
+    apply(s, CollectRecords(10**18))
+
+    assert denied(apply(s, AdmitAgent(INFO, "r1", 3)))[0] == "full"
+    assert done(apply(s, UpdateAgent(S0, INFO, 4))).agent_id == S0
+
+
 def test_collection_forgets_old_inactive_records() -> None:
     s = state()
     for n in range(3):
-        apply(s, AdmitAgent(INFO, f"r{n}", 1))
+        apply(s, AdmitAgent(RENTED, f"r{n}", 1))
         apply(s, AdmitFramework(FRAMEWORK, OperationId(f"o{n}"), 1))
     apply(s, MarkUnreachable(S0, 5))
     apply(s, MarkUnreachable(S1, 6))
@@ -415,12 +427,12 @@ def test_a_full_state_admits_nothing_new_and_forgets_all_the_same() -> None:
     new = state()
     new.max_bytes = 4_000
     admitted = 0
-    while isinstance(apply(new, AdmitAgent(INFO, f"r{admitted}", 1)), Applied):
+    while isinstance(apply(new, AdmitAgent(RENTED, f"r{admitted}", 1)), Applied):
         admitted += 1
     assert 5 < admitted < 200
     before = new.size_bytes
     assert 3_800 < before <= 4_000
-    for command in (AdmitAgent(INFO, "r", 1), SetWeight(Role("r" * 200), 5)):
+    for command in (AdmitAgent(RENTED, "r", 1), SetWeight(Role("r" * 200), 5)):
         reason, text = denied(apply(new, command))
         assert (reason, text.split(";")[0]) == ("full", f"The registry holds {before} bytes, which is its limit")
     for number in range(admitted):

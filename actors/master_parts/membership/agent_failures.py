@@ -22,7 +22,7 @@ from ....protocol.messages.agents import (
     ShutdownFramework,
 )
 from ....protocol.messages.clients import MarkAgentGone
-from ....protocol.messages.health import OBSTACLES
+from ....protocol.messages.health import DISK_HANGS, DISK_PATIENCE_US, OBSTACLES
 from ....protocol.messages.registry import (
     AgentRecord,
     Committed,
@@ -115,6 +115,11 @@ def due_kills(agent: AgentEntry) -> list[tuple[FrameworkId, TaskId, int]]:
     return due
 
 
+def _hangs_too_long(condition: Condition, agent_now_us: int) -> bool:
+    """An agent that cannot write can neither start a task nor report an end, so its answers no longer count."""
+    return condition.kind == DISK_HANGS and agent_now_us - condition.since_us >= DISK_PATIENCE_US
+
+
 class AgentFailures(TermPart):
     """Detects and handles disconnected and lost agents."""
 
@@ -180,10 +185,13 @@ class AgentFailures(TermPart):
         lost = [agent_id for agent_id in lost if not self._is_spared(ctx, agent_id)]
         late = [agent_id for agent_id in late if not self._is_spared(ctx, agent_id)]
         late = list(dict.fromkeys((*late, *self._left_behind(ctx))))
-        doomed = [(agent_id, f"{self.settings.max_missed_pings} pings missed") for agent_id in lost]
+        doomed = [(agent_id, self._why_silent(agents[agent_id])) for agent_id in lost]
         doomed += [(agent_id, "it did not register again in time") for agent_id in self._removable(ctx, late)]
         for agent_id, why in self._rate_limited(ctx, doomed):
             self._give_up(ctx, agent_id, why)
+
+    def _why_silent(self, agent: AgentEntry) -> str:
+        return "its disk hangs" if agent.has_condition(DISK_HANGS) else f"{self.settings.max_missed_pings} pings missed"
 
     @handles(Followers, sender=Sender.PORT)
     def on_followers(self, _ctx: Context, _sender: Address, message: Followers) -> None:
@@ -308,7 +316,8 @@ class AgentFailures(TermPart):
     def on_pong(self, ctx: Context, entry: AgentEntry, message: Pong) -> None:
         if entry.agent_id != message.agent_id:
             return
-        self.liveness.answered(message.agent_id)
+        if not any(_hangs_too_long(condition, ctx.now_us - entry.shift_us) for condition in message.conditions):
+            self.liveness.answered(message.agent_id)
         if entry.challenge is not None:
             entry.challenge = (entry.challenge[0], entry.challenge[1], True)
         for framework_id in message.frameworks:

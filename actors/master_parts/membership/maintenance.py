@@ -10,7 +10,7 @@ from itertools import islice
 from ....protocol.ids import Address, FrameworkId
 from ....protocol.messages.agents import ShutdownAgent, ShutdownExecutor, Vacate, Vacated
 from ....protocol.messages.bounds import MAX_REASON_CHARS
-from ....protocol.messages.health import FEWER_RESOURCES, AcceptResources
+from ....protocol.messages.health import CRASHES, FEWER_RESOURCES, AcceptResources
 from ....protocol.messages.hosts import (
     HANDLES_DRAINS,
     AnswerInverseOffer,
@@ -239,8 +239,8 @@ class Hosts(TermPart):
         self.registry.propose(ctx, ("hosts", request_id), command, request_of(ctx, sender, message), request_id)
 
     def _releases_only(self, ctx: Context, message: UncordonAgent) -> bool:
-        """End the agent's quarantine, and accept its fewer resources; neither is in the registry. Returns whether that
-        completes the request."""
+        """End the agent's quarantine or rest, and accept its fewer resources; none is in the registry. Returns whether
+        that completes the request."""
         agent = self.cluster.agents.get(message.agent_id)
         if agent is None:
             return False
@@ -252,10 +252,10 @@ class Hosts(TermPart):
         if agent.cordon is not None:
             return False
 
-        has_shrunk = agent.connected and agent.has_condition(FEWER_RESOURCES)
-        if has_shrunk:
+        awaits_operator = agent.connected and any(map(agent.has_condition, (FEWER_RESOURCES, CRASHES)))
+        if awaits_operator:
             ctx.send(agent.address, AcceptResources(self.term.number))
-        return is_suspect or has_shrunk
+        return is_suspect or awaits_operator
 
     @after_commit(SetCordon)
     def cordon_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:

@@ -13,7 +13,7 @@ from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId
 from ....protocol.messages.clients import MarkAgentGone
-from ....protocol.messages.health import FEWER_RESOURCES
+from ....protocol.messages.health import CRASHES, FEWER_RESOURCES
 from ....protocol.messages.hosts import (
     ALL_VOLUMES,
     RESULTS,
@@ -177,20 +177,21 @@ def _watch(cluster: Connection, agent: HostRow, until_gone: bool) -> None:
 def uncordon(host: Host, cluster: Connection = CLUSTER) -> None:
     """Reactivate a host: end its cordon, drain or quarantine, so that it gets tasks again.
 
-    For a host that is not cordoned and has come back with fewer resources, this accepts what the host has now.
+    For a host that is not cordoned and has fewer resources or has crashed often, this accepts the host as it is.
     """
     for agent in agents_of(cluster, host):
         conditions = {condition["kind"]: condition["text"] for condition in agent.get("conditions", ())}
-        shrunk = conditions.get(FEWER_RESOURCES) if agent["state"] == "active" else None
-        if agent.get("cordon") or agent.get("failures") or shrunk:
+        texts = [conditions[kind] for kind in (FEWER_RESOURCES, CRASHES) if kind in conditions]
+        trouble = "; ".join(texts) if agent["state"] == "active" else ""
+        if agent.get("cordon") or agent.get("failures") or trouble:
             cluster.order(UncordonAgent(new_id(), agent["agent_id"]))
 
-        if agent.get("cordon") and shrunk:
-            result = f"uncordoned, but {printable(shrunk)}; to accept that, uncordon it again"
+        if agent.get("cordon") and trouble:
+            result = f"uncordoned, but {printable(trouble)}; to accept that, uncordon it again"
         elif agent.get("cordon"):
             result = "uncordoned"
-        elif shrunk:
-            result = f"accepted that {printable(shrunk)}"
+        elif trouble:
+            result = f"accepted that {printable(trouble)}"
         else:
             result = "the host's failures are forgotten" if agent.get("failures") else "was not cordoned"
         print(f"{_name(agent)}: {result}")

@@ -576,7 +576,7 @@ def test_marking_an_unknown_agent_gone_is_refused() -> None:
     assert (refused.reason, refused.operation_id) == ("unknown-agent", "g")
 
 
-def test_old_unreachable_agents_and_removed_frameworks_are_forgotten() -> None:
+def test_removed_frameworks_are_forgotten_but_no_lasting_host() -> None:
     slow = MasterSettings(
         registry_max_age_ms=10_000_000, ping_interval_ms=600_000, max_missed_pings=1, allocation_interval_ms=600_000
     )
@@ -589,8 +589,8 @@ def test_old_unreachable_agents_and_removed_frameworks_are_forgotten() -> None:
 
     world.advance(4 * 3_600_000)
 
-    assert list(world.kept) == ["starts", "cluster", "events/cluster", "events/frameworks"]
-    assert (world.master.cluster.inactive_agents, world.master.cluster.removed) == ({}, {})
+    assert set(world.kept) == {"starts", "cluster", "events/cluster", "events/frameworks", f"agent/{agent_id}"}
+    assert (list(world.master.cluster.inactive_agents), world.master.cluster.removed) == ([agent_id], {})
 
 
 def test_a_lost_task_is_asked_for_until_the_agent_reports_it() -> None:

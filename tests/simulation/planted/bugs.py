@@ -113,7 +113,7 @@ BLIND = (
         "jobs",
         "A host's quick reboot is charged to its tasks as their own failure, and fails a batch without retries.",
         "features.jobs.batch.attempts",
-        old="if state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN:",
+        old="if is_host_lost(status):",
         new="if state is TaskState.UNREACHABLE:",
     ),
     Bug(
@@ -512,8 +512,8 @@ OF_RESULTS = (
         "recovery",
         "A finished task's files are deleted after half of the time for which they were promised.",
         "actors.agent",
-        old="CollectGarbage(self.settings.gc_delay_ms,",
-        new="CollectGarbage(self.settings.gc_delay_ms // 2,",
+        old="CollectGarbage(max_age_ms,",
+        new="CollectGarbage(max_age_ms // 2,",
     ),
 )
 """These show that `results-are-kept` can break. They were written with that promise, so they are no measure."""

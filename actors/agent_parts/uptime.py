@@ -1,0 +1,127 @@
+"""What the agent learns by writing down that it is alive: its disk hangs, its host crashes often, or was off for long.
+
+A message leaves only when the records before it are on disk. So a message to itself tells the agent how long its
+records wait. Pings are answered without that wait, and carry the condition to the leader.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from ...protocol.durations import rounded_up
+from ...protocol.ids import Address, local
+from ...protocol.messages.health import CRASHES, DISK_HANGS, DISK_SLOW_US, MAX_CRASHES, RecordsWritten, rest_us
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from ..composition import timer
+from ..conditions import Conditions
+from ..settings import AgentSettings
+from .disk_pressure import CONDITION as DISK_FULL
+from .registration import IDENTITY_KEY, Registration
+from .workload import Workload
+
+REST_TIMER = "rest"
+BUSY_MARK_US = 60 * SECOND_US
+"""How often a host with tasks writes. Tasks that wait for the disk cause no records, so nothing else shows that."""
+IDLE_MARK_US = 3_600 * SECOND_US
+DAY_US = 86_400 * SECOND_US
+
+
+class Uptime:
+    """The conditions `disk-hangs` and `crashes`, and the pause in collecting sandboxes after a long absence."""
+
+    def __init__(
+        self, settings: AgentSettings, registration: Registration, workload: Workload, conditions: Conditions
+    ) -> None:
+        self._settings = settings
+        self._registration = registration
+        self._workload = workload
+        self._conditions = conditions
+        self._marked_us = 0
+        #: When the RecordsWritten was sent that has not arrived yet.
+        self._unwritten_since_us: int | None = None
+
+    def begin(self, ctx: Context) -> None:
+        """Go on with a rest, and give the users time to fetch what they could not reach while the host was off."""
+        self._marked_us = ctx.now_us
+        identity = self._registration.identity
+        off_us = ctx.now_us - identity.alive_us
+        if identity.alive_us and off_us > DAY_US:
+            pause_us = min(off_us, self._settings.gc_delay_ms * 1_000)
+            until_us = max(identity.sandboxes_kept_until_us, ctx.now_us + pause_us)
+            self._store(ctx, alive_us=ctx.now_us, sandboxes_kept_until_us=until_us)
+        self.update_rest(ctx)
+
+    def sandbox_max_age_ms(self, ctx: Context) -> int:
+        """Return the age from which a sandbox is collected now."""
+        if ctx.now_us < self._registration.identity.sandboxes_kept_until_us:
+            return ctx.now_us // 1_000  # nothing is older than the epoch
+        return self._settings.gc_delay_ms
+
+    def _store(self, ctx: Context, **changes: object) -> None:
+        self._registration.identity = replace(self._registration.identity, **changes)
+        ctx.persist(IDENTITY_KEY, self._registration.identity)
+
+    # -- the disk ---------------------------------------------------------------------------------------------------
+
+    def check_disk(self, ctx: Context) -> None:
+        """Write the time if that is due, or report that the last write still waits. Call this regularly."""
+        if self._unwritten_since_us is not None:
+            ctx.send(local(ctx.name), RecordsWritten())  # a full mailbox may have dropped the last one
+            if ctx.now_us - self._unwritten_since_us >= DISK_SLOW_US:
+                text = "the agent's records wait for the disk of its work directory"
+                self._conditions.report(ctx, DISK_HANGS, text, blocks_launches=True)
+            return
+
+        interval_us = BUSY_MARK_US if self._workload.run_count else IDLE_MARK_US
+        if ctx.now_us - self._marked_us < interval_us:
+            return
+        self._marked_us = self._unwritten_since_us = ctx.now_us
+        # Tasks that do not write can live with a full disk, and this write must not be what moves them.
+        if all(condition.kind != DISK_FULL for condition in self._conditions.all):
+            self._store(ctx, alive_us=ctx.now_us)
+        ctx.send(local(ctx.name), RecordsWritten())
+
+    @handles(RecordsWritten, sender=Sender.PORT)
+    def on_written(self, ctx: Context, _sender: Address, _message: RecordsWritten) -> None:
+        self._unwritten_since_us = None
+        self._conditions.clear(ctx, DISK_HANGS)
+
+    # -- crashes ----------------------------------------------------------------------------------------------------
+
+    def note_reboot(self, ctx: Context) -> None:
+        """Count a reboot as a crash if it has cut tasks short, or a rest. Call this before the tasks are recovered."""
+        identity = self._registration.identity
+        if identity.was_stopped or not (self._workload.containers or self._rest_left_us(ctx)):
+            return
+
+        recent_us = [time_us for time_us in identity.crashes_us if 0 <= ctx.now_us - time_us < DAY_US]
+        self._store(ctx, crashes_us=(*recent_us, ctx.now_us)[-MAX_CRASHES:])
+        self.update_rest(ctx)
+
+    def forget_crashes(self, ctx: Context) -> None:
+        """End a rest, because an operator says that the host is repaired."""
+        if self._registration.identity.crashes_us:
+            self._store(ctx, crashes_us=())
+            self.update_rest(ctx)
+
+    def _rest_left_us(self, ctx: Context) -> int:
+        crashes_us = self._registration.identity.crashes_us
+        if not crashes_us or ctx.now_us < crashes_us[-1]:  # a clock that was set back must not prolong the rest
+            return 0
+        return max(0, crashes_us[-1] + rest_us(crashes_us) - ctx.now_us)
+
+    @timer(REST_TIMER)
+    def update_rest(self, ctx: Context, _rest: str = "") -> None:
+        """Set or clear the condition `crashes`."""
+        left_us = self._rest_left_us(ctx)
+        if not left_us:
+            self._conditions.clear(ctx, CRASHES)
+            return
+
+        crashes_us = self._registration.identity.crashes_us
+        within = rounded_up((crashes_us[-1] - crashes_us[0]) / SECOND_US)
+        rest = rounded_up(rest_us(crashes_us) / SECOND_US)
+        text = f"the host has crashed {len(crashes_us)} times within {within}, and has not stayed up for {rest} yet"
+        self._conditions.report(ctx, CRASHES, text, blocks_launches=not self._registration.is_only_host)
+        ctx.set_timer(REST_TIMER, left_us)

@@ -1,0 +1,83 @@
+"""A host that cannot work says so, and its work moves. A host that was off comes back with its files."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesos_actor.testing import SimCluster, cluster, faults
+from tests.simulation.judge.scenes import batch, hosts, problems, runs_of, service
+
+pytestmark = pytest.mark.slow
+
+DAY_S = 86_400
+WORK = {
+    "batch": batch(1, "job", 10_000),
+    "gang": batch(1, "job", 10_000, gang=True, instances=2, cpus=0.5),
+    "service": service(1, "job"),
+}
+
+
+def hang_disk(sim: SimCluster, for_s: float) -> None:
+    sim.faults.slow_sync("agent0", nth=sim.world.plan.asked(faults.DieAtSync("agent0", 0)), by_s=for_s)
+
+
+@pytest.mark.parametrize("at_s", [0.9, 20])
+@pytest.mark.parametrize("work", WORK)
+def test_work_leaves_a_hanging_disk_within_five_minutes(work: str, at_s: float) -> None:
+    sim = hosts("cpus:1")
+    sim.play([WORK[work]])
+    sim.run(at_s)
+    hang_disk(sim, for_s=400)
+    sim.run(110)
+    assert "agent-disk-hangs" in problems(sim)
+
+    sim.add_agent("cpus:1;mem:1024;ports:[1000-1099]")
+    sim.run(180)
+    assert runs_of(sim, "")[-1].host == "agent1"
+    assert "has a disk that hangs" in problems(sim)
+
+    sim.run(300)
+    assert not problems(sim)
+
+
+def test_a_disk_that_takes_two_minutes_costs_no_work() -> None:
+    sim = hosts("cpus:1")
+    sim.play([WORK["batch"]])
+    sim.run(20)
+    sim.add_agent("cpus:1;mem:1024;ports:[1000-1099]")
+    hang_disk(sim, for_s=120)
+    sim.run(400)
+
+    assert len(runs_of(sim, "")) == 1
+    assert not problems(sim)
+
+
+@pytest.mark.parametrize("off_s", [5, 60])
+@pytest.mark.parametrize("work", WORK)
+def test_a_host_rests_after_its_third_crash_and_its_work_does_not_fail(work: str, off_s: float) -> None:
+    sim = hosts("cpus:1")
+    sim.play([WORK[work]])
+    for at_s in (100, 200, 300):
+        sim.faults.crash("agent0", at_s=at_s, restart_after_s=off_s, machine=True)
+    sim.run(490)
+    assert "has crashed 3 times" in problems(sim)
+    assert not list(sim.live_tasks())
+
+    sim.run(110)
+    assert list(sim.live_tasks())
+    assert "agent-crashes" not in problems(sim)
+
+
+def test_a_host_that_was_off_for_long_returns_and_its_files_stay_for_a_while() -> None:
+    seldom = dict.fromkeys(("ping_interval_ms", "allocation_interval_ms", "framework_heartbeat_ms"), 600_000)
+    agent = {"gc_interval_ms": 600_000, "gc_delay_ms": 4 * 3_600_000}
+    sim = cluster(agents=1, invariants=False, master=seldom | {"registry_max_age_ms": 600_000}, agent=agent)
+    sim.play([batch(1, "job", 1)])
+    sim.faults.crash("agent0", at_s=5_000, restart_after_s=DAY_S, machine=True)
+
+    sim.run(DAY_S + 4 * 3_600)
+    assert not problems(sim)
+    assert len(sim.agents[0].actor.workload.ended) == 1
+
+    sim.run(3 * 3_600)
+    assert len(sim.agents[0].actor.workload.ended) == 0

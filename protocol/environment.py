@@ -38,6 +38,9 @@ LAUNCH = "MESOS_ACTOR_LAUNCH"
 SANDBOX = "MESOS_SANDBOX"
 """The absolute path of the sandbox, which is also the working directory at start."""
 
+HOME_QUOTA_BYTES = "MESOS_ACTOR_HOME_QUOTA_BYTES"
+"""The disk limit of `HOME`. Only where the agent provides the home."""
+
 CONTAINER_IP = "MESOS_CONTAINER_IP"
 """The container's address on network `bridge`. Not set with Docker Engine, where it is unknown before the start."""
 

@@ -29,7 +29,7 @@ PEERS = HERE.parents[1] / ".venv" / "peers"
 OURS = "mesos-actor"
 RUN_LIMIT_S = 900
 PINNED = {
-    "ray": ("ray==2.61.0",),
+    "ray": ("ray==2.61.0", "numpy"),
     "dask": ("dask==2026.11.0", "distributed==2026.11.0"),
     "hyperqueue": ("hyperqueue==0.27.0",),
 }

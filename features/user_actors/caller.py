@@ -14,9 +14,10 @@ from typing import Protocol
 import msgspec
 
 from ..calls.environment import BUILDING_TEXT
+from ..calls.values import MAX_VALUE_BYTES, Outbox, Parcel
+from .codec import join_arguments
 from .frames import (
     BATCH_BYTES,
-    MAX_MESSAGE_BYTES,
     MAX_NAMES,
     MAX_WINDOW_BYTES,
     MAX_WINDOW_CALLS,
@@ -52,7 +53,10 @@ CONFIRM_AT_ONCE_BYTES = 256 << 10
 
 
 class Dialer(Protocol):
-    """A process's links to workers, and its log. Frames may be lost."""
+    """A process's links to workers, its large values, and its log. Frames may be lost."""
+
+    @property
+    def outbox(self) -> Outbox: ...
 
     def send(self, address: LaneAddress, frame: bytes) -> None: ...
 
@@ -77,6 +81,8 @@ class Call(msgspec.Struct, eq=False):
     #: The timeout; from `submit` on, the deadline.
     limit_s: float | None
     on_end: Callable[[Outcome, bytes], None] | None
+    #: The large values of the arguments, which the actor asks for.
+    parcel: Parcel | None = None
     number: int = 0
     #: The first incarnation that may have run it; 0: none.
     first_epoch: int = 0
@@ -112,7 +118,7 @@ class _Channel:
         self.split_number = self.split_bytes = 0
         #: The leading pieces of the next result.
         self.pieces = bytearray()
-        self.is_probing = self.has_gap = False
+        self.is_probing = self.has_gap = self.takes_manifests = False
         self.heard(now_s)
 
     def heard(self, now_s: float) -> None:
@@ -126,6 +132,10 @@ class _Channel:
         call = self.waiting.popleft()
         if call.on_end is None:
             return None
+        if call.parcel is not None and not self.takes_manifests:
+            call.arguments = join_arguments(call.parcel)
+            call.parcel = None
+
         begin = self.split_bytes if self.split_number == call.number else 0
         data = call.arguments[begin : begin + BATCH_BYTES]
         if begin + BATCH_BYTES >= len(call.arguments):
@@ -202,12 +212,21 @@ class Caller:
             return
         if reply.task_id != channel.location.info.task_id or channel.session not in (0, reply.session):
             return
+        if reply.question is not None:
+            channel.used_s = now_s  # closing the channel would release the handles that the actor has
+            answer = self._host.outbox.answer(reply.question)
+            self._host.send(
+                channel.address, encode(Request(reply.task_id, reply.channel, reply.session, answer=answer))
+            )
+            return
+
         self._unflushed[channel] = None
         if reply.forgotten:
             if channel.session:
                 self._end_session(channel, now_s, "it has closed the connection of a caller that was silent")
             return
         channel.session = reply.session
+        channel.takes_manifests = reply.takes_manifests
         channel.is_probing = False
         channel.reported = ""
         channel.since_s = now_s
@@ -355,7 +374,9 @@ class Caller:
             limit_bytes = min(MAX_WINDOW_BYTES, channel.open_bytes + BATCH_BYTES)
             calls: list[Call] = []
             while waiting and len(sent) < MAX_WINDOW_CALLS and channel.open_bytes < limit_bytes:
-                if (call := channel.pop_call()) is not None:
+                if waiting[0].parcel and waiting[0].parcel.manifest.of_handles and not channel.takes_manifests:
+                    self._give_up(waiting.popleft(), "0.4.0 has started it, and knows no `put`; restart the actor")
+                elif (call := channel.pop_call()) is not None:
                     sent[first + len(calls)] = call
                     channel.open_bytes += len(call.tail)
                     calls.append(call)
@@ -413,7 +434,7 @@ class Caller:
         for position, outcome, data in reply.results[channel.confirmed - reply.first :]:
             channel.confirmed += 1
             self._owes_confirmation = True
-            if (outcome is Outcome.PIECE or channel.pieces) and len(channel.pieces) < MAX_MESSAGE_BYTES:
+            if (outcome is Outcome.PIECE or channel.pieces) and len(channel.pieces) < MAX_VALUE_BYTES:
                 channel.pieces += data
             if outcome is not Outcome.PIECE and (call := channel.open.pop(position, None)) is not None:
                 whole = joined(channel.pieces) if channel.pieces else data

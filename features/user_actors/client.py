@@ -18,10 +18,11 @@ from ...protocol.ids import Address, FrameworkId, Node, OperationId, node_of
 from ...protocol.messages.clients import Instruct
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
 from ...protocol.senders import Sender
+from ..calls.values import Manifest, Parcel
 from ..jobs.hosting.submission import Submission
 from .caller import IDLE_S, TICK_S, Call, Caller, Dialer
 from .directory import HEARTBEAT_S
-from .frames import REPLIES, Locate, Location, Order, OrderResult, Printed, Spawn
+from .frames import REPLIES, Locate, Location, Order, OrderResult, Outcome, Printed, Spawn
 from .supervisor import ActorSupervisor, NamespaceSpec
 
 ANSWER_US = SECOND_US
@@ -56,6 +57,9 @@ class Client:
         self.send = dialer.send
         self.hang_up = dialer.hang_up
         self.log = dialer.log
+        self.outbox = dialer.outbox
+        #: The large arguments of constructors by actor, unless a call of `supply` has them at present.
+        self._supplies: dict[tuple[str, Manifest], Parcel] = {}
         self._identity = identity
         self._host = host
         self._is_ticking = self._is_beating = self._is_away = False
@@ -79,6 +83,20 @@ class Client:
             self._is_beating = True
             self._host.set_timer("heartbeat", self._heartbeat_s)
 
+    def supply(self, name: str, parcel: Parcel) -> None:
+        """Keep the large arguments of an actor's constructor until the actor has ended.
+
+        An incarnation can ask for them only over a session, which only a caller can open. So each heartbeat makes a
+        call that names no handler.
+        """
+
+        def on_end(outcome: Outcome, _data: bytes) -> None:
+            if outcome is not Outcome.NOT_DELIVERED:
+                self._supplies[name, parcel.manifest] = parcel
+
+        self.caller.submit(Call(name, "", b"", retry=False, limit_s=None, on_end=on_end), self._host.now_s)
+        self._flush()
+
     def on_reply(self, frame: bytes) -> None:
         try:
             reply = REPLIES.decode(frame)
@@ -94,6 +112,9 @@ class Client:
         if name == "heartbeat":
             self._host.set_timer(name, self._heartbeat_s)
             self._host.order(Locate((), self._identity), self._heartbeat_s, lambda _: None)
+            supplies, self._supplies = self._supplies, {}
+            for (actor, _), parcel in supplies.items():
+                self.supply(actor, parcel)
             return
         self._is_ticking = False
         self.caller.on_tick(self._host.now_s)

@@ -19,12 +19,13 @@ from ...protocol.errors import InvalidInput, LocalError, MesosActorError, NotFou
 from ...protocol.resources.bundle import Resources
 from ...protocol.validation.secrets import secrets_error
 from ..calls.environment import Environment
+from ..calls.values import Handle, Outbox, Parcel
 from . import frames
 from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name, error_of
 from .api import SpawnOptions as SpawnOptions
 from .caller import Call
 from .client import Client, OnAnswer
-from .codec import Codec, MakeArray, encoded, name_of
+from .codec import Codec, MakeArray, encode_arguments, encoded, name_of
 from .directory import HEARTBEAT_S
 from .frames import MAX_NAMES, MAX_RECORD_BYTES, PROGRAM, ActorInfo, Location, Outcome, Spec
 
@@ -82,6 +83,7 @@ class BaseCluster(abc.ABC):
     """
 
     _environment = Environment()
+    _outbox: Outbox
     _failover_timeout_s = FAILOVER_TIMEOUT_S
 
     def __init__(
@@ -152,6 +154,23 @@ class BaseCluster(abc.ABC):
             raise InvalidInput(f"size: {size} is not the size of a group; give 1 to {MAX_NAMES}")
         name = new_name(kind, self._token()) if name is None else name
         return Group(self._spawn(kind, args, [checked_name("name", f"{name}-{n}") for n in range(size)], name, options))
+
+    def put(self, value: Any) -> Any:
+        """Take a snapshot of `value`, and return a handle to pass to actors and calls in the value's place.
+
+        The value goes to each host once, when an actor there first needs it. Each call receives a value of its own, but
+        the memory of arrays is shared until a call changes it. The value is released with its last handle.
+
+        Example:
+            predictors = cluster.spawn_group(Predictor, 4, cluster.put(model))
+
+        Args:
+            value: Anything that cloudpickle can pickle.
+
+        Raises:
+            InvalidInput: The value exceeds 1 GiB.
+        """
+        return self._put(value)
 
     def lookup(self, name: str) -> Ref[Any]:
         """Return the address of the actor `name`. Raises NotFound if there is none, or it has ended."""
@@ -261,7 +280,8 @@ class BaseCluster(abc.ABC):
     def _call(self, to: Ref[Any], handler: Handler, arguments: Any, on_end: Callable[[Outcome, bytes], None]) -> None:
         self._check_open()
         name = name_of(handler)
-        self._submit(Call(to.name, name, encoded(name, arguments), to.retry, to.timeout_s, on_end))
+        data, parcel = encode_arguments(name, arguments, self._outbox)
+        self._submit(Call(to.name, name, data, to.retry, to.timeout_s, on_end, parcel))
 
     def _answered(self, answer: Settleable, handler: Handler, outcome: Outcome, data: bytes) -> None:
         answer.settle(*self._codec.ending(handler, outcome, data))
@@ -275,7 +295,8 @@ class BaseCluster(abc.ABC):
     def _spawn(
         self, kind: type[A], args: tuple[Any, ...], names: list[str], group: str | None, options: SpawnOptions
     ) -> list[Ref[A]]:
-        spec = checked_spec(kind, args, group, self.identity, options, self._codec)
+        outbox = None if options.get("detached") else self._outbox
+        spec, parcel = checked_spec(kind, args, group, self.identity, options, self._codec, outbox)
         code, modules, workdir = self._pack(kind)
         description, image, requirements = self._environment
         spec = msgspec.structs.replace(
@@ -291,6 +312,8 @@ class BaseCluster(abc.ABC):
         finally:  # after a timeout or an interrupt, the actors may exist
             if spec.owner and not is_refused:
                 self._own_actors()
+            if parcel is not None and not is_refused and not self._is_closed:
+                self._post(partial(_supply, names, parcel))
         return [Ref(name, self) for name in names]
 
     def _own_actors(self) -> None:
@@ -347,6 +370,9 @@ class BaseCluster(abc.ABC):
         """Make the class available to workers. Raises InvalidInput, Unavailable."""
 
     @abc.abstractmethod
+    def _put(self, value: Any) -> Handle: ...
+
+    @abc.abstractmethod
     def _pause(self, for_s: float) -> None: ...
 
     @abc.abstractmethod
@@ -358,6 +384,11 @@ class BaseCluster(abc.ABC):
         """End the unfinished calls, and the client."""
 
 
+def _supply(names: list[str], parcel: Parcel, client: Client) -> None:
+    for name in names:
+        client.supply(name, parcel)
+
+
 def new_name(kind: type[Actor], token: str) -> str:
     """Return a name for an actor that was given none."""
     plain = "".join(
@@ -367,22 +398,36 @@ def new_name(kind: type[Actor], token: str) -> str:
 
 
 def checked_spec(
-    kind: type[Actor], args: tuple[Any, ...], group: str | None, owner: str, options: SpawnOptions, codec: Codec
-) -> Spec:
-    """Return the spec for the arguments of a `spawn`. Raises InvalidInput."""
+    kind: type[Actor],
+    args: tuple[Any, ...],
+    group: str | None,
+    owner: str,
+    options: SpawnOptions,
+    codec: Codec,
+    outbox: Outbox | None = None,
+) -> tuple[Spec, Parcel | None]:
+    """Return the spec for the arguments of a `spawn`, and their large values, which need an `outbox` that outlasts the
+    actor. Raises InvalidInput."""
     if not (isinstance(kind, type) and issubclass(kind, Actor)):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise InvalidInput(f"spawn: {kind!r} is not a subclass of mesos_actor.Actor; give the class itself")
     check_callbacks(kind, Actor, may_be_async=True)
     if unknown := sorted(set(options) - set(SpawnOptions.__annotations__)):
         raise InvalidInput(f"{unknown[0]}: is no option of spawn; {_instead_of(unknown[0], kind)}")
-    arguments = encoded("arguments", (args, dict(options.get("kwargs", {}))), MAX_ARGUMENTS_BYTES)
-    codec.check(kind, arguments)
+
+    given = (args, dict(options.get("kwargs", {})))
+    parcel = None
+    if outbox is None:
+        arguments = encoded("arguments", given, MAX_ARGUMENTS_BYTES)
+    else:
+        arguments, parcel = encode_arguments("arguments", given, outbox, MAX_ARGUMENTS_BYTES)
+    codec.check(kind, arguments, parcel)
+
     spec = _spec(kind, arguments, group, "" if options.get("detached") else owner, options)
     try:
         msgspec.json.decode(msgspec.json.encode(spec), type=Spec)
     except msgspec.ValidationError as error:
         raise InvalidInput(f"spawn: {error}".replace("$.", "")) from None
-    return spec
+    return spec, parcel
 
 
 def _instead_of(option: str, kind: type[Actor]) -> str:

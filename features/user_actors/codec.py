@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import enum
 import hashlib
@@ -9,7 +10,7 @@ import inspect
 import typing
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any
 
 import msgspec
@@ -17,8 +18,20 @@ import msgspec.inspect
 from msgspec.msgpack import Decoder, Encoder, Ext
 
 from ...protocol.errors import InvalidInput
+from ..calls.inbox import Store
+from ..calls.values import (
+    INLINE_BYTES,
+    MAX_VALUE_BYTES,
+    MIN_BUFFER_BYTES,
+    PART_BYTES,
+    Handle,
+    Manifest,
+    Outbox,
+    Packer,
+    Parcel,
+)
 from .api import Actor, Group, Handler, Ref, Sender, checked_name, error_of
-from .frames import MAX_MESSAGE_BYTES, MAX_RECORD_BYTES, Outcome, encode
+from .frames import MANIFEST, MAX_RECORD_BYTES, Outcome, encode
 from .state import StoredValue
 from .value_types import NATIVE, TEXT_TYPES, Layout, flatten, restore
 
@@ -30,28 +43,46 @@ _ARRAY = 3
 _TEXT = 4
 _RANGE = 5
 _DEQUE = 6
+_LARGE_ARRAY = 7
+_HANDLE = 8
 """The msgpack extension types."""
 _ARGUMENTS = Decoder(tuple[list[msgspec.Raw], dict[str, msgspec.Raw]])
 _ARRAYS = Decoder(tuple[str, tuple[int, ...], bytes])
+_LARGE_ARRAYS = Decoder(tuple[str, tuple[int, ...], int])
+_MANIFESTS = Decoder(Manifest)
+_EXTENSIONS = Decoder(Ext)
+_PUT_LIBRARIES = ("pandas", "pyarrow", "torch")
+"""A parameter may be annotated with their classes, whose values arrive by `put`."""
 _LAYOUTS = Decoder(tuple[bytes, Layout])
 _ARRIVING = (*NATIVE, *TEXT_TYPES.values(), list, dict, range, deque, Counter, Ref, Group)
 """The classes of which a value can arrive for an annotation that msgspec does not know."""
 _SUPPORTED = (
     "use None, bool, numbers, str, bytes, list, tuple, set, dict, deque, Counter, range, dates and times, Path, UUID, "
-    "IP addresses, enums, dataclasses, msgspec.Struct, NumPy arrays of numbers, Ref or Group"
+    "IP addresses, enums, dataclasses, msgspec.Struct, NumPy arrays of numbers, Ref or Group; "
+    "any other argument can be passed as `cluster.put(value)`, to a parameter that is annotated with `Any`"
 )
 _DECODING_ERRORS = (msgspec.DecodeError, ValueError, TypeError, ArithmeticError, RecursionError)
-MakeArray = Callable[[str, tuple[int, ...], bytes], Any]
+MakeArray = Callable[[str, tuple[int, ...], bytes | memoryview], Any]
 _Plan = tuple[list[Decoder[Any]], list[Decoder[Any]]]
 """The decoders of a call's positional and keyword arguments."""
 
 
+def _is_numpy(value: Any) -> bool:
+    return type(value).__module__ == "numpy" and getattr(getattr(value, "dtype", None), "kind", "O") not in "OV"
+
+
+def _is_large_array(value: Any, least_bytes: int) -> bool:
+    return type(value).__name__ == "ndarray" and _is_numpy(value) and value.nbytes >= least_bytes
+
+
 def _extension(value: Any) -> Any:
+    if isinstance(value, Handle):
+        raise TypeError("a handle of `put` ends with its program, so it cannot be stored; pass it to a method instead")
     if isinstance(value, Ref):
         return Ext(_REF, value.name.encode())
     if isinstance(value, Group):
         return Ext(_GROUP, " ".join(member.name for member in value.members).encode())
-    if type(value).__module__ == "numpy" and getattr(getattr(value, "dtype", None), "kind", "O") not in "OV":
+    if _is_numpy(value):
         if type(value).__name__ != "ndarray":
             return value.item()
         return Ext(_ARRAY, encode((value.dtype.str, value.shape, value.tobytes())))
@@ -69,7 +100,7 @@ def _extension(value: Any) -> Any:
 _ENCODER = Encoder(enc_hook=_extension)
 
 
-def encoded(what: str, value: Any, max_bytes: int = MAX_MESSAGE_BYTES) -> bytes:
+def encoded(what: str, value: Any, max_bytes: int = MAX_VALUE_BYTES) -> bytes:
     """Encode a value. Raises InvalidInput, naming `what`, if that is impossible or exceeds `max_bytes`."""
     try:
         data = _ENCODER.encode(value)
@@ -78,6 +109,91 @@ def encoded(what: str, value: Any, max_bytes: int = MAX_MESSAGE_BYTES) -> bytes:
     if len(data) > max_bytes:
         raise InvalidInput(f"{what}: has {len(data)} bytes, and at most {max_bytes} are allowed; split it")
     return data
+
+
+class _NotInline(Exception):
+    """Stops the encoding of arguments that turn out to need a manifest."""
+
+
+def _inline_extension(value: Any) -> Any:
+    if isinstance(value, Handle) or _is_large_array(value, INLINE_BYTES):
+        raise _NotInline
+    return _extension(value)
+
+
+def _packed_extension(packer: Packer, value: Any) -> Any:
+    if isinstance(value, Handle):
+        if value.parcel.needs_credential:  # its calls would bypass the turn's commit
+            raise TypeError("the value of this handle holds a Ref; pass the Ref as an argument of its own")
+        packer.handles.append(value)
+        return Ext(_HANDLE, value.encoded_manifest)
+    if _is_large_array(value, MIN_BUFFER_BYTES):
+        position = packer.add_buffer(value.ravel().view("u1").data)
+        return Ext(_LARGE_ARRAY, encode((value.dtype.str, value.shape, position)))
+    return _extension(value)
+
+
+_INLINE_ENCODER = Encoder(enc_hook=_inline_extension)
+Arguments = tuple[tuple[Any, ...], dict[str, Any]]
+
+
+def encode_arguments(
+    what: str, arguments: Arguments, outbox: Outbox, inline_bytes: int = INLINE_BYTES
+) -> tuple[bytes, Parcel | None]:
+    """Return the arguments as they are sent, and the parcel to keep alive if they have large values or handles. Raises
+    InvalidInput, naming `what`."""
+    try:
+        with contextlib.suppress(_NotInline):
+            data = _INLINE_ENCODER.encode(arguments)
+            if len(data) <= inline_bytes:
+                return data, None
+            del data
+        parcel = _pack_arguments(arguments, Packer(outbox))
+    except (TypeError, ValueError, OverflowError, RecursionError, InvalidInput) as error:
+        raise InvalidInput(f"{what}: {error}") from None
+    return MANIFEST + encode(parcel.manifest), parcel
+
+
+def _pack_arguments(arguments: Arguments, packer: Packer) -> Parcel:
+    """Each argument is encoded by itself, so that a large one gives the same part whatever the others are."""
+    args, kwargs = arguments
+    encoder = Encoder(enc_hook=partial(_packed_extension, packer))
+    pieces = deque([b"\x92\xdd" + len(args).to_bytes(4)])  # msgpack's headers of a pair, and of a list
+    pieces += map(encoder.encode, args)
+    pieces.append(b"\xdf" + len(kwargs).to_bytes(4))  # that of a map
+    for item in kwargs.items():
+        pieces += map(encoder.encode, item)
+    return packer.finish([pieces], PART_BYTES)
+
+
+def manifest_of(arguments: bytes) -> Manifest | None:
+    """Return the manifest of encoded arguments, if they have one. Raises InvalidInput."""
+    if not arguments.startswith(MANIFEST):
+        return None
+    try:
+        return _MANIFESTS.decode(arguments[1:])
+    except msgspec.DecodeError as error:
+        raise InvalidInput(f"the arguments are malformed: {error}") from None
+
+
+def _encoding_of(parcel: Parcel) -> bytes:
+    contents = {block.part: block.data for block in parcel.blocks}
+    return parcel.manifest.inline or b"".join(contents[part] for part in parcel.manifest.stream)
+
+
+def join_arguments(parcel: Parcel) -> bytes:
+    """Return arguments without handles in one piece, as an actor that 0.4.0 has started needs them."""
+    contents = {block.part: block.data for block in parcel.blocks}
+
+    def with_data(code: int, data: memoryview) -> Ext:
+        if code != _LARGE_ARRAY:
+            return Ext(code, bytes(data))
+        dtype, shape, position = _LARGE_ARRAYS.decode(data)
+        return Ext(_ARRAY, encode((dtype, shape, contents[parcel.manifest.buffers[position]])))
+
+    if not parcel.manifest.buffers:
+        return _encoding_of(parcel)
+    return encode(msgspec.msgpack.decode(_encoding_of(parcel), ext_hook=with_data))
 
 
 def encode_stored(what: str, value: Any) -> StoredValue:
@@ -187,16 +303,53 @@ class Codec:
         except _DECODING_ERRORS as error:
             raise InvalidInput(f"the arguments of {function.__qualname__}: {error}") from None
 
-    def check(self, kind: type[Actor], arguments: bytes) -> None:
+    def large_arguments(
+        self, function: Callable[..., Any], manifest: Manifest, store: Store
+    ) -> tuple[list[Any], dict[str, Any]]:
+        """Like `arguments`, once `store` holds the parts of `manifest`."""
+
+        def extension(code: int, data: memoryview) -> Any:
+            if code == _HANDLE:
+                return store.unpickle(_MANIFESTS.decode(data))
+            if code == _LARGE_ARRAY:
+                dtype, shape, position = _LARGE_ARRAYS.decode(data)
+                return self._make_array(dtype, shape, store.map(manifest.buffers[position]))
+            return self._extension(code, data)
+
+        def decode(decoder: Decoder[Any], raw: msgspec.Raw) -> Any:
+            if handle := _as_handle(raw):
+                return _check_class(extension(_HANDLE, memoryview(handle.data)), decoder.type)
+            return Decoder(decoder.type, ext_hook=extension, dec_hook=self._as_annotated).decode(raw)
+
+        try:
+            args, kwargs = _ARGUMENTS.decode(manifest.inline or b"".join(map(store.map, manifest.stream)))
+            positional, named = self._plan(function, len(args), tuple(kwargs))
+            keywords = dict(zip(kwargs, map(decode, named, kwargs.values()), strict=True))
+            return list(map(decode, positional, args)), keywords
+        except Exception as error:  # noqa: BLE001 - a handle's pickle may raise anything
+            raise InvalidInput(f"the arguments of {function.__qualname__}: {type(error).__name__}: {error}") from None
+
+    def check(self, kind: type[Actor], arguments: bytes, parcel: Parcel | None = None) -> None:
         """Check that all annotations of the handlers can be decoded, and that the constructor takes `arguments`."""
         for function in handlers_of(kind).values():
             for name, annotation in annotations_of(function).items():
+                if name != "return" and _arrives_by_put(annotation):
+                    continue
                 try:
                     self._check_type(annotation)
                 except (TypeError, NameError) as error:
                     fix = "If this is no handler, begin its name with _"
                     raise InvalidInput(f"{function.__qualname__}, {name}: {error}. {fix}") from None
-        self.arguments(constructor_of(kind), arguments)
+
+        constructor = constructor_of(kind)
+        if parcel is None:
+            self.arguments(constructor, arguments)
+            return
+        args, kwargs = _ARGUMENTS.decode(_encoding_of(parcel))
+        try:
+            self._plan(constructor, len(args), tuple(kwargs))  # the worker checks the types, which needs the values
+        except TypeError as error:
+            raise InvalidInput(f"the arguments of {constructor.__qualname__}: {error}") from None
 
     def _check_new_type(self, kind: Any) -> None:
         self._decoder(kind)
@@ -253,6 +406,28 @@ class Codec:
         if code != _REF or len(members) != 1:
             raise ValueError(f"the msgpack extension {code} is not a reference")
         return members[0]
+
+
+def _as_handle(raw: msgspec.Raw) -> Ext | None:
+    try:
+        extension = _EXTENSIONS.decode(raw)
+    except msgspec.ValidationError:
+        return None
+    return extension if extension.code == _HANDLE else None
+
+
+def _check_class(value: Any, annotation: Any) -> Any:
+    """Return a handle's value. Raises TypeError if the annotation names another class; its items are not checked."""
+    kind = typing.get_origin(annotation) or annotation
+    is_special = not isinstance(kind, type) or kind.__module__ in ("typing", "types") or typing.is_typeddict(kind)
+    if not is_special and not isinstance(value, (int, float) if kind is float else kind):
+        raise TypeError(f"Expected `{kind.__name__}`, got `{type(value).__name__}`")
+    return value
+
+
+def _arrives_by_put(annotation: Any) -> bool:
+    bases = annotation.__mro__ if isinstance(annotation, type) else ()
+    return any(base.__module__.partition(".")[0] in _PUT_LIBRARIES for base in bases)
 
 
 def constructor_of(kind: type[Actor]) -> Callable[..., Any]:

@@ -11,13 +11,15 @@ from msgspec import Meta, Struct
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.resources.bundle import Resources
 from ..calls.lane import Position
+from ..calls.values import Answer, Question
 
-MAX_MESSAGE_BYTES = (1 << 30) + (1 << 20)
-"""Limit on the arguments of one call, and on one result: 1 GiB of data, and room for its encoding."""
 BATCH_BYTES = 1 << 20
-"""A frame takes no further call or result above this size. Longer arguments and results travel in pieces of it."""
+"""A frame takes no further call or result above this size. Longer results travel in pieces of it."""
 PIECE = "\0"
-"""The handler of a call that only carries a leading piece of the arguments of the call with the same number."""
+"""The handler of a call that only carries a leading piece of the arguments of the call with the same number. Only for
+actors that 0.4.0 has started, which know no manifests."""
+MANIFEST = b"\xc1"
+"""Arguments with large values or handles are this byte, which msgpack never uses, and their `Manifest`."""
 MAX_FRAME_BYTES = 8 * BATCH_BYTES
 MAX_WINDOW_CALLS = 2_048
 """Limit on the calls from one caller to one actor that were sent and have no result yet."""
@@ -96,6 +98,8 @@ class Request(Struct, array_like=True, frozen=True):
     """For at least this long without a frame, the caller may still return for its results."""
     has_gap: bool = False
     """A reply has shown that earlier results were lost."""
+    answer: Answer | None = None
+    """If set, the frame only answers a `question`."""
 
 
 class Reply(Struct, array_like=True, frozen=True):
@@ -119,6 +123,9 @@ class Reply(Struct, array_like=True, frozen=True):
     """With `closed_at`: why the incarnation ends."""
     output: tuple[bytes, bytes] = (b"", b"")
     """What is new in the worker's stdout and stderr. Sent once, and only to programs."""
+    takes_manifests: bool = False
+    question: Question | None = None
+    """If set, the frame only asks about the caller's large values."""
 
 
 class LaneAddress(Struct, frozen=True):

@@ -3,6 +3,7 @@ they arrive. `Turns` runs the user's handlers, coroutines and timers, with all e
 
 from __future__ import annotations
 
+import contextlib
 import heapq
 import random
 from collections import deque
@@ -16,13 +17,16 @@ import msgspec
 
 from ...actors.callbacks import MAX_DELAY_S
 from ...protocol.errors import InvalidInput, LocalError
+from ...protocol.flow import Flow
+from ..calls.inbox import Inbox, Source
+from ..calls.values import MAX_VALUE_BYTES, Manifest, Outbox, Question, size_of
 from .api import Actor, DeadLetter, Handler, Ref, Rejected, SpawnOptions, checked_name, error_of
 from .caller import Call
 from .cluster import checked_spec, new_name
-from .codec import Codec, constructor_of, encode_stored, encoded, handlers_of, name_of
+from .codec import Codec, constructor_of, encode_arguments, encode_stored, encoded, handlers_of, manifest_of, name_of
 from .frames import (
     BATCH_BYTES,
-    MAX_MESSAGE_BYTES,
+    MANIFEST,
     MAX_TEXT_CHARS,
     MAX_WINDOW_BYTES,
     MAX_WINDOW_CALLS,
@@ -47,12 +51,21 @@ SESSION_S = 600.0
 MAX_QUEUED_BYTES = 64 << 20
 """Above this size of waiting calls, further ones are not taken. Their callers repeat them."""
 CALL_OVERHEAD_BYTES = 100
+FETCH_AHEAD_CALLS = 8
+"""The large values of so many of a caller's waiting calls are fetched together, up to about MAX_WINDOW_BYTES."""
+CONSTRUCTOR = -1
+"""The position under which the constructor's arguments are fetched."""
 
 
 class Session:
     """The calls of one channel to this incarnation."""
 
-    def __init__(self, channel: str, number: int) -> None:
+    def __init__(self, channel: str, number: int, ask: Callable[[Session, Question], None]) -> None:
+        self.source = Source(partial(ask, self))
+        #: Position -> None while the call's large values are fetched, then "" or why that has failed.
+        self.fetches: dict[int, str | None] = {}
+        #: Paces the pieces of large results, by their indexes.
+        self.flow = Flow()
         self.channel = channel
         self.number = number
         self.peer = b""
@@ -84,7 +97,7 @@ class Session:
         if number != self.split_number:  # the pieces' call has timed out
             self.pieces.clear()
             self.split_number = number
-        if len(self.pieces) < MAX_MESSAGE_BYTES:  # otherwise the call is rejected as truncated
+        if len(self.pieces) < MAX_VALUE_BYTES:  # otherwise the call is rejected as truncated
             self.pieces += data
         return None if name == PIECE else (name, joined(self.pieces), number, first_epoch)
 
@@ -98,7 +111,9 @@ class Mailbox:
         reply: Callable[[bytes, bytes], None],
         read_output: Callable[[], tuple[bytes, bytes]],
         program: str,
+        inbox: Inbox,
     ) -> None:
+        self.inbox = inbox
         #: The prefix of the channels that get output.
         self._reader = program or PROGRAM
         self._read_output = read_output
@@ -121,6 +136,10 @@ class Mailbox:
         session = session or self._open(request.channel)
         session.peer = peer
         session.heard_s = now_s
+        if request.answer is not None:
+            self.inbox.on_answer(session.source, request.answer, now_s)
+            return
+
         session.keep_s = request.keep_s
         if request.leave:
             self._forget(session)
@@ -129,10 +148,14 @@ class Mailbox:
             size_bytes = len(session.results.popleft()[2])
             session.results_bytes -= size_bytes
             session.sent_bytes -= size_bytes
+            if size_bytes >= BATCH_BYTES:
+                session.flow.answer(session.confirmed, size_bytes, now_s)
             session.confirmed += 1
         # Repeating large results at every poll would fill a slow link with copies.
         repeats = request.poll and (request.has_gap or session.sent_bytes < BATCH_BYTES)
         if repeats or session.sent < session.confirmed:
+            for index in range(session.confirmed, session.sent):
+                session.flow.lose(index)
             session.sent = session.confirmed
             session.sent_bytes = 0
         known = session.started + len(session.queue) - request.first
@@ -146,11 +169,14 @@ class Mailbox:
         if request.calls or request.poll or session.has_unsent:
             self._unflushed[session] = None
 
-    def start_next(self) -> tuple[Session, int, WireCall] | None:
+    def start_next(self, now_s: float) -> tuple[Session, int, WireCall] | None:
         """Return the next call with its session and position, or None. The call then counts as started."""
         while self._ready:
             session = next(iter(self._ready))
+            lacks_values = session.queue[0][1].startswith(MANIFEST) and not self._has_next_values(session, now_s)
             del self._ready[session]
+            if lacks_values:
+                continue  # their arrival makes it ready again
             if session.results_bytes < MAX_WINDOW_BYTES:  # otherwise its next confirmation makes it ready again
                 call = session.queue.popleft()
                 self._queued_bytes -= len(call[1]) + CALL_OVERHEAD_BYTES
@@ -161,6 +187,52 @@ class Mailbox:
                     return session, session.started - 1, whole
                 self.answer(session, session.started - 1, Outcome.OK, b"")
         return None
+
+    def _has_next_values(self, session: Session, now_s: float) -> bool:
+        """Fetch the large values of the next calls. Returns whether the first call need not wait any more."""
+        if session.pieces:
+            return True  # the rest of another call's arguments, which may begin with any byte
+
+        ahead_bytes = 0
+        for position, call in enumerate(islice(session.queue, FETCH_AHEAD_CALLS), session.started):
+            try:
+                manifest = manifest_of(call[1])
+            except InvalidInput:
+                break  # the call is rejected in its turn
+            if manifest is None or call[0] == PIECE:
+                break
+            ahead_bytes += size_of(manifest.parts)
+            if position > session.started and ahead_bytes > MAX_WINDOW_BYTES:
+                break
+            self._fetch(session, position, manifest, now_s)
+        return session.fetches.get(session.started, "") is not None
+
+    def fetch_for_constructor(self, manifest: Manifest, now_s: float) -> Session | None:
+        """Fetch large values from the program that has spawned the actor. Returns its session once that has ended."""
+        sessions = [session for session in self.sessions.values() if session.channel.startswith(self._reader)]
+        if not sessions:
+            return None
+        self._fetch(sessions[-1], CONSTRUCTOR, manifest, now_s)
+        return None if sessions[-1].fetches[CONSTRUCTOR] is None else sessions[-1]
+
+    def _fetch(self, session: Session, position: int, manifest: Manifest, now_s: float) -> None:
+        def on_ready(error: str) -> None:
+            session.fetches[position] = error
+            if session.queue:
+                self._ready[session] = None
+
+        if position not in session.fetches:
+            session.fetches[position] = None
+            self.inbox.want((session, position), session.source, manifest, on_ready, now_s)
+            self.inbox.advance(now_s)
+
+    def release(self, session: Session, position: int, now_s: float) -> None:
+        """Note that a call needs the files of its large values no more."""
+        session.fetches.pop(position, None)
+        self.inbox.release((session, position), now_s)
+
+    def _ask(self, session: Session, question: Question) -> None:
+        self._reply(session.peer, encode(Reply(self._task_id, session.channel, session.number, question=question)))
 
     def answer(self, session: Session, position: int, outcome: Outcome, data: bytes) -> None:
         """Queue a result, which `flush` sends. Its size must have been added to `session.results_bytes`."""
@@ -176,7 +248,7 @@ class Mailbox:
         self._reason = reason
         self._unflushed = dict.fromkeys(self.sessions.values())
 
-    def flush(self) -> None:
+    def flush(self, now_s: float) -> None:
         """Send the new results, and confirm the new calls."""
         sessions, self._unflushed = self._unflushed, {}
         for session in sessions:
@@ -185,6 +257,10 @@ class Mailbox:
             for result in islice(session.results, session.sent - session.confirmed, None):
                 if session.sent_bytes >= MAX_WINDOW_BYTES:
                     break
+                if len(result[2]) >= BATCH_BYTES:
+                    if not session.flow.has_room(session.flow.open_bytes):
+                        break
+                    session.flow.add(session.sent + len(results), len(result[2]), now_s)
                 if size_bytes >= BATCH_BYTES:
                     self._send(session, results, is_last=False)
                     results = []
@@ -218,17 +294,20 @@ class Mailbox:
         output = self._read_output() if session.channel.startswith(self._reader) else (b"", b"")
         fields = (received, first, results, has_gap, closed_at, False, self._reason or "", output)
         session.has_gap &= not is_last
-        self._reply(session.peer, encode(Reply(self._task_id, session.channel, session.number, *fields)))
+        self._reply(
+            session.peer, encode(Reply(self._task_id, session.channel, session.number, *fields, takes_manifests=True))
+        )
 
     def _open(self, channel: str) -> Session:
         if len(self.sessions) >= MAX_SESSIONS:
             self._forget(min(self.sessions.values(), key=lambda session: session.heard_s))
         self._numbered += 1
-        session = self.sessions[channel] = Session(channel, self._numbered)
+        session = self.sessions[channel] = Session(channel, self._numbered, self._ask)
         return session
 
     def _forget(self, session: Session) -> None:
         del self.sessions[session.channel]
+        self.inbox.forget(session.source, session.heard_s)
         self._queued_bytes -= sum(len(call[1]) + CALL_OVERHEAD_BYTES for call in session.queue)
         self._ready.pop(session, None)
         self._unflushed.pop(session, None)
@@ -242,6 +321,9 @@ _INTERRUPTED = b"the call has started, but the actor ended while it awaited some
 class TurnsHost(Protocol):
     """What turns need from their incarnation."""
 
+    @property
+    def outbox(self) -> Outbox: ...
+
     def submit(self, call: Call) -> None: ...
     def pack(self, kind: type[Actor]) -> bytes: ...
     def order(self, order: Spawn | Stop, done: Callable[[str], None]) -> None: ...
@@ -249,7 +331,7 @@ class TurnsHost(Protocol):
     def describe(self, error: BaseException) -> str: ...
     def log(self, text: str) -> None: ...
     def is_own_thread(self) -> bool: ...
-    def make_array(self, dtype: str, shape: tuple[int, ...], data: bytes) -> Any: ...
+    def make_array(self, dtype: str, shape: tuple[int, ...], data: bytes | memoryview) -> Any: ...
 
 
 class Promise:
@@ -311,6 +393,8 @@ class Turns:
         self._handlers: dict[str, Callable[..., Any]] = {}
         #: The job of `on_start`, until it has ended.
         self._starting: _Job | None = _Job()
+        #: The large arguments of the constructor, and its turn, while that waits for them.
+        self._unborn: tuple[Manifest, Callable[[Session], Any]] | None = None
         self._runnable: deque[Callable[[], None]] = deque()
         self._suspended: dict[_Job, Coroutine[Any, Any, Any]] = {}
         #: The effects of the current turn: those that take place at its end, and those that wait for its commit.
@@ -329,16 +413,41 @@ class Turns:
     def start(self, load: Callable[[], type[Actor]], arguments: bytes) -> None:
         """Queue the first turn: `__init__` and `on_start`."""
 
-        def begin() -> Any:
+        def begin(session: Session | None = None) -> Any:
             kind = load()
             self._handlers = handlers_of(kind)
-            args, kwargs = self._codec.arguments(constructor_of(kind), arguments)
+            args, kwargs = self._decode(constructor_of(kind), arguments, session, CONSTRUCTOR)
             actor = self._actor = kind.__new__(kind)
             actor._services = self
             constructor_of(kind)(actor, *args, **kwargs)
             return actor.on_start()
 
+        with contextlib.suppress(InvalidInput):  # the first turn reports it
+            if manifest := manifest_of(arguments):
+                self._unborn = (manifest, begin)
+                return
         self._runnable.append(partial(self._turn, self._starting or _Job(), begin))
+
+    def _start_if_supplied(self, manifest: Manifest, begin: Callable[[Session], Any]) -> bool:
+        session = self._mailbox.fetch_for_constructor(manifest, self.now_s)
+        if session is None:
+            return False
+        self._unborn = None
+        self._turn(self._starting or _Job(), partial(begin, session))
+        for asked in self._mailbox.sessions.values():
+            self._mailbox.release(asked, CONSTRUCTOR, self.now_s)
+        return True
+
+    def _decode(
+        self, function: Callable[..., Any], arguments: bytes, session: Session | None, position: int
+    ) -> tuple[list[Any], dict[str, Any]]:
+        """Return a call's arguments, whose large values were fetched if it has any. Raises InvalidInput."""
+        manifest = manifest_of(arguments)
+        if manifest is None or session is None:
+            return self._codec.arguments(function, arguments)
+        if error := session.fetches.get(position):
+            raise InvalidInput(error)
+        return self._codec.large_arguments(function, manifest, self._mailbox.inbox.store)
 
     def queue_due_timers(self, now_s: float) -> None:
         """Queue the turns of the timers that are due. Timers that they set wait for the next call of this method."""
@@ -355,26 +464,36 @@ class Turns:
         if self._runnable:
             self._runnable.popleft()()
             return True
-        if not takes_calls or self._starting is not None or (taken := self._mailbox.start_next()) is None:
+        if self._unborn is not None:
+            return takes_calls and self._start_if_supplied(*self._unborn)
+        if not takes_calls or self._starting is not None or (taken := self._mailbox.start_next(now_s)) is None:
             return False
+
         session, position, call = taken
+        self._run_call(session, position, call, on_call)
+        if session.fetches:
+            self._mailbox.release(session, position, now_s)
+        return True
+
+    def _run_call(
+        self, session: Session, position: int, call: WireCall, on_call: Callable[[str, WireCall], None] | None
+    ) -> None:
         name, arguments, number, first_epoch = call
         job = _Job(session, position, number if first_epoch else 0)
         if first_epoch and (receipt := self._state.receipt(session.channel, number, first_epoch)) is not None:
             self._answer(job, *receipt)
-            return True
+            return
         try:
             if (handler := self._handlers.get(name)) is None:
                 known = ", ".join(self._handlers)
                 raise InvalidInput(f"{type(self._actor).__name__} has no handler {name[:100]!r}; it has: {known}")
-            args, kwargs = self._codec.arguments(handler, arguments)
+            args, kwargs = self._decode(handler, arguments, session, position)
         except InvalidInput as error:
             self._answer(job, Outcome.REJECTED, _text(str(error)))
-            return True
+            return
         if on_call is not None:
             on_call(session.channel, call)
         self._turn(job, partial(handler, self._actor, *args, **kwargs))
-        return True
 
     @property
     def awaits(self) -> bool:
@@ -512,7 +631,8 @@ class Turns:
             self.log(str(letter))
 
     def _call(self, to: Ref[Any], handler: str, arguments: Any, on_end: Callable[[Outcome, bytes], None]) -> None:
-        call = Call(to.name, handler, encoded(handler, arguments), to.retry, to.timeout_s, on_end)
+        data, parcel = encode_arguments(handler, arguments, self._host.outbox)
+        call = Call(to.name, handler, data, to.retry, to.timeout_s, on_end, parcel)
         self._output(partial(self._host.submit, call))
 
     def run_blocking(self, call: Callable[[], Any]) -> Promise:
@@ -530,7 +650,7 @@ class Turns:
     ) -> Promise:
         if name is None and options.get("detached"):
             raise InvalidInput("detached: nobody else could find this actor; give it a name")
-        spec = checked_spec(kind, args, group, self.name, options, self._codec)
+        spec, _ = checked_spec(kind, args, group, self.name, options, self._codec)
         token = self._token()
         name = new_name(kind, token) if name is None else checked_name("name", name)
         return self._order(Spawn(token, (name,), spec, self._host.pack(kind)), Ref(name, self))

@@ -22,6 +22,7 @@ from ...actors.executor import Executor
 from ...protocol.ids import TaskId
 from ...protocol.messages.values import Task
 from ...protocol.task_state import TaskState
+from ..calls.inbox import Inbox, Store
 from . import frames
 from .api import Actor
 from .caller import TICK_S, Call, Caller, Dialer
@@ -61,7 +62,8 @@ class Platform(Dialer, Protocol):
     def flush_files(self) -> None: ...
     def read_output(self) -> tuple[bytes, bytes]: ...
 
-    def make_array(self, dtype: str, shape: tuple[int, ...], data: bytes) -> Any: ...
+    def make_array(self, dtype: str, shape: tuple[int, ...], data: bytes | memoryview) -> Any: ...
+    def new_store(self) -> Store: ...
 
     def clock_s(self) -> float:
         """Return seconds since 1970, never going back. Unlike an executor's `now_s`, it advances during a handler."""
@@ -110,7 +112,9 @@ class Incarnation:
         self._to_supervisor = to_supervisor
         self._observer = observer
         self._on_call = None if observer is None else partial(observer.on_call, self)
-        self._mailbox = Mailbox(task_id, platform.reply, platform.read_output, assignment.program)
+        self.outbox = platform.outbox
+        self.inbox = Inbox(platform.new_store())
+        self._mailbox = Mailbox(task_id, platform.reply, platform.read_output, assignment.program, self.inbox)
         self._output_s = math.inf
         self._caller = Caller(task_id, self)
         self._turns: Turns | None = None
@@ -163,6 +167,8 @@ class Incarnation:
         """Do all work that is possible now, for about SLICE_S, and set `due_s`."""
         self._now_s = now_s
         has_lease = now_s < self._lease_s
+        if now_s >= self.inbox.due_s and not self._is_closed:
+            self.inbox.advance(now_s)
         # A backlog continues only by timer. A slice for each frame would keep the process from its other messages.
         has_more = self._has_backlog = (self._has_backlog and not is_timer) or self._run_turns()
         now_s = self._now_s
@@ -179,7 +185,7 @@ class Incarnation:
             has_more |= self._turns is not None and self._turns.has_runnable and self._may_run()
         self._caller.flush(now_s)
         if has_lease or self._is_closed:  # silence makes callers ask the supervisor for a successor
-            self._mailbox.flush()
+            self._mailbox.flush(now_s)
         if now_s >= self._output_s or self.ended is not None:
             self._send_output()
         self.due_s = now_s if has_more else min(self._next_due_s(), self._output_s)
@@ -190,7 +196,7 @@ class Incarnation:
             self._to_supervisor(frames.Printed(self.task_id, *output))
 
     def _next_due_s(self) -> float:
-        due_s = self._deadline_s if self._is_closed else self._report_s
+        due_s = self._deadline_s if self._is_closed else min(self._report_s, self.inbox.due_s)
         if self._caller.is_busy or self._orders or self._ending is not None:
             due_s = min(due_s, self._tick_s)
         if self._turns is not None and self._may_run() and (timer_s := self._turns.next_timer_s) is not None:
@@ -394,6 +400,7 @@ class Worker:
         now_s = self._clock_s()
         if incarnation.ended is not None:
             del self.incarnations[task_id]
+            incarnation.inbox.store.close()
             self._host.on_ended(task_id, *incarnation.ended)
         elif task_id not in self._timers_s or incarnation.due_s < self._timers_s[task_id]:
             self._timers_s[task_id] = incarnation.due_s

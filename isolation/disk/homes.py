@@ -53,7 +53,7 @@ class Homes:
     ) -> None:
         self._work_dir = work_dir
         self._directory = work_dir / "homes"
-        self._limit_bytes = settings.home_max_bytes
+        self.limit_bytes = settings.home_max_bytes
         self._interval_s = settings.disk_watch_interval_ms / 1_000
         self._containers = containers
         self._lock = threading.Lock()
@@ -70,9 +70,9 @@ class Homes:
         self._watch = watch
         self._schedule = schedule
         self._directory.mkdir(mode=0o711, exist_ok=True)
-        if not self._limit_bytes:
+        if not self.limit_bytes:
             share_bytes = shutil.disk_usage(self._directory).total // DEFAULT_HOMES_PER_DISK
-            self._limit_bytes = min(share_bytes or DEFAULT_MAX_BYTES, DEFAULT_MAX_BYTES)
+            self.limit_bytes = min(share_bytes or DEFAULT_MAX_BYTES, DEFAULT_MAX_BYTES)
         self._timer = schedule.call_later(self._interval_s, self._start_round)
 
     def close(self) -> None:
@@ -93,12 +93,12 @@ class Homes:
                 self._excesses.pop(home, None)
             if home not in self._given:
                 os.chown(path, owner.user_id, owner.group_id)
-                limit_directory(path, self._limit_bytes)
+                limit_directory(path, self.limit_bytes)
                 self._given.add(home)
             excess = self._excesses.get(home)
 
-        if excess is not None and excess.usage.used_bytes > REFUSAL_FACTOR * self._limit_bytes:
-            most = shown_size(REFUSAL_FACTOR * self._limit_bytes)
+        if excess is not None and excess.usage.used_bytes > REFUSAL_FACTOR * self.limit_bytes:
+            most = shown_size(REFUSAL_FACTOR * self.limit_bytes)
             raise IsolatorError("spawn", f"{excess.text}; no task starts above {most}, so ask an operator to clear it")
         return home
 
@@ -114,7 +114,7 @@ class Homes:
 
         self._began_s = self._schedule.now_s()
         if homes:
-            self._round = Round(ScanTarget(ContainerId(home), home, self._limit_bytes) for home in homes)
+            self._round = Round(ScanTarget(ContainerId(home), home, self.limit_bytes) for home in homes)
             self._round.run(self._schedule, self._check, self._end_round)
         else:
             self._end_round()
@@ -138,7 +138,7 @@ class Homes:
 
     def _check(self, look: Look) -> None:
         home, usage = look
-        limitation = disk_limitation(self._limit_bytes, usage)
+        limitation = disk_limitation(self.limit_bytes, usage)
         with self._lock:
             before = self._excesses.pop(home, None)
             if limitation is None:

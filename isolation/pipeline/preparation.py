@@ -19,6 +19,7 @@ from pathlib import Path
 
 import msgspec
 
+from ...protocol.environment import HOME_QUOTA_BYTES
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
@@ -210,7 +211,8 @@ class Preparation:
             home = ""
             if sandbox.owner is not None and sandbox.home_state is HomeState.NONE:
                 home = self._homes.provide(launch, sandbox.owner)
-                added = msgspec.structs.replace(added, defaults={**added.defaults, "HOME": home})
+                defaults = {**added.defaults, "HOME": home, HOME_QUOTA_BYTES: str(self._homes.limit_bytes)}
+                added = msgspec.structs.replace(added, defaults=defaults)
             added = with_privacy(added, launch, sandbox.path, self._work_dir, self._sources.hidden, home)
             if has_own_mounts_on_host(added):
                 if home and sandbox.owner is not None:

@@ -10,6 +10,10 @@ from functools import partial
 from typing import Any
 
 from ...actors.actor import SECOND_US
+from ...features.calls.shell.outbox import BlockTable
+from ...features.calls.shell.pickling import put
+from ...features.calls.shell.store import MemoryStore
+from ...features.calls.values import Handle
 from ...features.user_actors.api import Actor, Handler, Ref, error_of
 from ...features.user_actors.caller import Call
 from ...features.user_actors.client import Client, ClientActor, ClientCallbacks
@@ -48,6 +52,7 @@ class SimLane:
 
     def __init__(self, actors: SimActors, host: Host, mailbox: str, on_frame: Callable[[str, LaneFrame], None]) -> None:
         self.outlet: Outlet
+        self.outbox = BlockTable()
         self._actors = actors
         self._host = host
         self._mailbox = mailbox
@@ -107,6 +112,9 @@ class _Platform(SimLane):
 
     def flush_files(self) -> None:
         """Leave the files alone: this process is the user's program."""
+
+    def new_store(self) -> MemoryStore:
+        return MemoryStore()
 
     def read_output(self) -> tuple[bytes, bytes]:
         return b"", b""  # the output is the program's own
@@ -205,6 +213,7 @@ class SimProgram(BaseCluster):
         self._lane = lane = SimLane(actors, host, "client", self._post_frame)
         super().__init__(random.Random(f"{actors.world.seed}/{host.name}"), ANSWER_S, lane.log, spec.role, make_array)
         self._callbacks = callbacks = ClientCallbacks(self.identity, lane, self._failover_timeout_s)
+        self._outbox = lane.outbox
         self._calls: deque[Call] = deque()
         host.restartable = False
         host.retired = True
@@ -262,6 +271,9 @@ class SimProgram(BaseCluster):
 
     def _pack(self, kind: type[Actor]) -> Packed:
         return Packed(self._actors.classes.code_of(kind))
+
+    def _put(self, value: Any) -> Handle:
+        return put(value, self._outbox)
 
     def _pause(self, for_s: float) -> None:
         self._world.run(round(for_s * SECOND_US))

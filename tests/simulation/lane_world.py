@@ -28,9 +28,13 @@ from mesos_actor.features.calls.lane import (
     entry_end,
 )
 from mesos_actor.features.calls.shell import wire
-from mesos_actor.features.calls.shell.content import CallContent, Content
+from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.framework import CallableFramework, Submitted, Terminate
 from mesos_actor.features.calls.shell.state import UNREAD, Call, Returned
+from mesos_actor.features.calls.values import (
+    Manifest,
+    Parcel,
+)
 from mesos_actor.protocol.ids import ExecutorId, TaskId
 from mesos_actor.protocol.messages.scheduler import Posted
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Task
@@ -77,7 +81,7 @@ class LaneWorld:
     def submit(self, count: int, took_us: int = 100, result_bytes: int = 0, function: bytes = b"f") -> range:
         numbers = range(self.submitted, self.submitted + count)
         self.submitted += count
-        shared = CallContent(Content([function]))
+        shared = CallContent(Parcel(Manifest(function)))
         for number in numbers:
             content = shared.with_arguments(encode((number, took_us, result_bytes)))
             if number != len(self.errors) or not self.channel.send(Call(number, content)):

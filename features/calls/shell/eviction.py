@@ -1,4 +1,4 @@
-"""Deletes environments that nothing uses: after a user's build, and for an agent whose disk is full.
+"""Deletes environments and large values that nothing uses: for their user, and for an agent whose disk is full.
 
 A user's environments share one cache of uv, and their files are hard links into that cache. So a package takes room
 once, and frees that room only when the package has left the last environment and uv's cache.
@@ -109,6 +109,33 @@ def _remove_if_unused(directory: Path) -> bool:
     return False
 
 
+def sweep_values(cache: Path) -> bool:
+    """Delete the large values (store.py) that no living worker of this host holds, and return whether any went. Others
+    may do the same meanwhile."""
+    has_freed = False
+    for shared in cache.glob("*"):
+        if shared.stem != os.uname().nodename:  # other hosts may share the home, but not their locks
+            continue
+        for links in list(shared.glob("worker-" + "?" * 16)):
+            with contextlib.suppress(OSError), links.with_suffix(".lock").open("ab") as lock:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                remove_links(links)
+
+        for path in shared.glob("[0-9a-f]*"):
+            with contextlib.suppress(OSError):
+                if path.stat().st_nlink == 1:
+                    path.unlink()
+                    has_freed = True
+    return has_freed
+
+
+def remove_links(links: Path) -> None:
+    """Delete a worker's links to large values, and its lock."""
+    with contextlib.suppress(OSError):  # the next sweep tries again
+        links.with_suffix(".lock").unlink()
+        shutil.rmtree(links)
+
+
 # -- for the agent ----------------------------------------------------------------------------------------------------
 
 
@@ -141,6 +168,7 @@ def _places(work_dir: Path) -> Iterator[_Place]:
     for pattern, parent, cache in (
         ("*", work_dir / "homes", f".cache/{_CACHE}"),
         ("mesos-actor-environments-*", Path("/var/tmp"), "."),
+        ("mesos-actor-values-*", Path("/var/tmp"), "."),
     ):
         for base in parent.glob(pattern):
             suffix = base.name.rpartition("-")[2]
@@ -173,6 +201,9 @@ def _free_in(place: _Place, device: int, wanted_bytes: int) -> None:
         os.seteuid(place.user_id)
     try:
         cache = Path(place.cache)
+        values = cache.with_name("values") if cache.name else cache
+        if values.is_dir() and values.stat().st_dev == device and sweep_values(values):
+            sys.stdout.write("values\n")
         if cache.stat().st_dev == device:
             _free_cache(cache, wanted_bytes)
     finally:

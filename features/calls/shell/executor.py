@@ -44,7 +44,7 @@ from .environments import Packages, describe_environment
 from .framework import CallableFramework
 from .futures import TERMINATION_GRACE_S, CallFuture, Calls
 from .module_store import StoredModules, send_in_thread
-from .pickling import FunctionCache, PickleCall, apply_to_chunk, check_size, pickled_initializer
+from .pickling import FunctionCache, PickleCall, apply_to_chunk, pickled_initializer, put
 from .results import RemoteError, RemoteTraceback, WorkerLost
 from .wire import WorkerSettings
 
@@ -178,7 +178,7 @@ class ClusterExecutor(Executor):
             key_dir=str(keys.directory.absolute()) if keys and keys.directory else "",
             show_output=show_output,
             cwd=bytes(Path.cwd()),
-            initializer_bytes=first_call.size_bytes,
+            initializer=first_call.manifest if first_call else None,
             max_tasks_per_child=max_tasks_per_child,
             lane_key=dialer.key if dialer else "",
             lane_ports=(ports.start, ports.stop, ports.step),
@@ -188,7 +188,7 @@ class ClusterExecutor(Executor):
             msgspec.structs.replace(
                 describe_environment(packages, python, image).command("mesos_actor.call_worker"),
                 env=dict(env or {}),
-                credential=credential or first_call.needs_credential,
+                credential=credential or bool(first_call and first_call.needs_credential),
                 secrets=tuple(secrets),
             ),
             Resources.of(mem=WORKER_MEM_MB, gpus=gpus),  # a container gets its devices only at its launch
@@ -232,8 +232,8 @@ class ClusterExecutor(Executor):
             kwargs: Its keyword arguments.
 
         Returns:
-            The call's future. It also carries a pickling error, InvalidInput for a call that is too large, and
-                WorkerLost.
+            The call's future. It also carries a pickling error, InvalidInput for a call that is too large,
+                OSError for large values that do not fit on the host, and WorkerLost.
 
         Raises:
             RuntimeError: The executor was shut down.
@@ -241,10 +241,27 @@ class ClusterExecutor(Executor):
         """
         return self._submit(partial(self._functions.call, fn), args, kwargs)
 
+    def put(self, value: Any) -> Any:
+        """Take a snapshot of `value`, and return a handle to pass to calls and actors in the value's place.
+
+        The value goes to each host once, when a call there first needs it. Each call receives a value of its own, but
+        the memory of arrays is shared until a call changes it. The value is released with its last handle.
+
+        Example:
+            shared = executor.put(model)
+            futures = [executor.submit(predict, shared, row) for row in rows]
+
+        Args:
+            value: Anything that cloudpickle can pickle.
+
+        Raises:
+            InvalidInput: The value exceeds 1 GiB.
+        """
+        return put(value)
+
     def _submit(self, function: PickleCall, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallFuture[Any]:
         try:
             content = function(args, kwargs)
-            check_size(content.size_bytes)
         except Exception as error:  # noqa: BLE001 - ProcessPoolExecutor, too, has it in the future
             return self._calls.failed(error)
         return self._calls.submit(content)

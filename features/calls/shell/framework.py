@@ -3,7 +3,7 @@
 A worker is a long-lived executor process of the agent's interpreter with a fixed number of slots. A call is one task
 until its worker's direct link is up; then the worker's tasks are leases, which run many calls each (leases.py).
 A call that never started is given to another worker; one whose worker died is retried only `retries` times, because it
-may have had side effects. Results arrive in the terminal update, or, above `INLINE_RESULT_BYTES`, in a file of the
+may have had side effects. Results arrive in the terminal update, or, above `INLINE_BYTES`, in a file of the
 worker's sandbox, which is read from the agent piece by piece.
 """
 
@@ -33,14 +33,16 @@ from ....protocol.validation.hosts import MAX_CUT_OFFS
 from ...jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion
 from ..environment import BUILDING, image_hint
 from ..lane import MAX_WINDOW_CALLS, Reply
+from ..values import Parcel, Question
 from . import wire
-from .content import CallContent, Content
+from .content import CallContent
 from .leases import Leases
 from .module_store import ModulesSent, StoredModules
+from .outbox import OUTBOX
 from .output import show
 from .reads import MAX_READ_ATTEMPTS, READ, CallReads
 from .state import Borrower, Call, Returned, Submitter, Worker, is_forgotten, is_missing, never_arrived, why_lost
-from .wire import FileNote, LaneAddress, Wanted, begun_line
+from .wire import FileNote, LaneAddress, begun_line
 from .workers import TICK_S, Dialer, Links, Received, Workers
 
 WAITS = "waits"
@@ -184,6 +186,7 @@ UNREACHABLE_RECHECK_S = 120.0
 master itself never ends the tasks of a dead host."""
 TICK = "tick"
 TERMINATED = "the call was terminated"
+_QUESTIONS = msgspec.msgpack.Decoder(Question)
 _REPLIES = msgspec.msgpack.Decoder(Reply)
 
 
@@ -274,7 +277,8 @@ class CallableFramework(Framework):
         #: The numbers of unfinished calls that were terminated, and the grace periods of those not yet killed.
         self.unwanted: set[int] = set()
         self.to_kill: dict[int, float] = {}
-        self.initializer = CallContent(Content())
+        #: Kept alive for the workers that will ask for its parts.
+        self.initializer: Parcel | None = None
         #: None: no call has modules.
         self.modules: StoredModules | None = None
         self.ticking = False
@@ -533,12 +537,9 @@ class CallableFramework(Framework):
             if (lease := self.leases.live.get(reply.task_id)) and lease.worker.info.executor_id == executor_id:
                 self.leases.on_reply(lease.worker, reply)
                 self._advance()
-        else:
-            wanted = msgspec.msgpack.decode(data, type=Wanted)
-            if task := self.launched.get(wanted.task_id) or self.leases.live.get(wanted.task_id):
-                content = self.initializer if wanted.what == wire.INITIALIZER else task.content
-                for piece in content.answers(wanted):  # large, so they bypass the master
-                    self.message(agent_id, executor_id, piece, direct=True)
+        elif data[:1] == wire.PARTS:
+            answer = OUTBOX.answer(_QUESTIONS.decode(data[1:]))
+            self.message(agent_id, executor_id, wire.PARTS + msgspec.msgpack.encode(answer), direct=True)
 
     # -- results come home ------------------------------------------------------------------------------------------
 
@@ -608,6 +609,9 @@ class CallableFramework(Framework):
 
     def _end(self, call: Call, status: Status) -> None:
         kind = status.data[:1]
+        if status.state is TaskState.FINISHED and call.worker is not None and call.content.parts:
+            call.worker.parts = call.content.parts
+
         if kind in (wire.VALUE, wire.FAILURE):
             self.anything_ran = True
             self.settle(call.number, (status.data,), "")

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Future
 from concurrent.futures._base import PENDING, RUNNING
 from concurrent.futures.process import BrokenProcessPool
-from functools import cache, partial
+from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
@@ -28,11 +28,13 @@ from ....protocol.errors import LocalError
 from ....runtime.client_thread import ClientThread
 from ....runtime.logs import Log
 from ....runtime.loop_signals import ends_by_interrupt
+from ..values import Part
 from .content import CallContent
 from .framework import Broken, CallableFramework, Cancelled, Closing, Submitted, Terminate
+from .outbox import own_boot_id
 from .results import InitializerFailed, WorkerLost, opened
 from .state import UNREAD, Call, Returned
-from .wire import ENDED, FAILURE, VALUE, FileNote, LaneAddress, Part, channel_name, framed, read_framed
+from .wire import ENDED, FAILURE, VALUE, FileNote, LaneAddress, channel_name, framed, read_framed
 
 MAX_LOCAL_CALL_BYTES = 32 << 10
 """Limit on a call that takes the channel. It fits into the socket's buffer, so `submit` never waits for the process."""
@@ -40,20 +42,10 @@ MAX_LOCAL_CALL_BYTES = 32 << 10
 _encode = msgspec.msgpack.Encoder().encode
 
 
-@cache
-def _boot_id() -> str | None:
-    """This host's boot id; None on another system than Linux, where no worker runs."""
-    if not hasattr(os, "O_PATH"):
-        return None
-    from ....isolation.launcher.process_tree import boot_id
-
-    return boot_id()
-
-
 @contextlib.contextmanager
 def result_file(address: LaneAddress, name: str, flags: int) -> Iterator[int]:
     """Open a file in the results directory of a worker on this host. Raises OSError if it is not visible here."""
-    if address.boot_id != _boot_id():
+    if address.boot_id != own_boot_id():
         raise FileNotFoundError(f"the worker at {address.endpoint} is on another host")
     from ....isolation.inside import open_inside
 
@@ -92,7 +84,7 @@ class LocalChannel:
     # -- in the scheduler's thread ----------------------------------------------------------------------------------
 
     def is_near(self, address: LaneAddress) -> bool:
-        return address.boot_id == _boot_id()
+        return address.boot_id == own_boot_id()
 
     def holds(self, number: int) -> bool:
         with self._lock:
@@ -155,6 +147,7 @@ class LocalChannel:
                 or self._call
                 or self._socket is None
                 or content.modules_name != self._modules_name
+                or content.parts
                 or content.needs_credential  # only the scheduler knows whether this worker has it
             ):
                 return ""
@@ -351,8 +344,8 @@ class Calls:
     def submit(self, content: CallContent) -> CallFuture[Any]:
         """Waits while there are too many unfinished calls. Raises RuntimeError after `close`, and BrokenExecutor when
         the scheduler has failed."""
-        parts = content.parts
-        own_bytes = len(content.arguments) if parts else content.size_bytes
+        parts = content.parcel.manifest.stream + content.parcel.manifest.buffers  # the user holds the handles anyway
+        own_bytes = content.size_bytes
         if not (
             self._room.reserve(own_bytes, parts, wait=False)
             or self._room.reserve(own_bytes, parts, wait=not self._blocks_other_calls())

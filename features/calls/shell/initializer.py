@@ -7,36 +7,37 @@ the script's functions share one namespace instead, and no call's pickle overwri
 from __future__ import annotations
 
 import pickle
+from collections.abc import Callable, Iterable
 from functools import partial
-from pathlib import Path
 from types import CodeType, FunctionType
 from typing import Any, BinaryIO
 
+from ..values import Manifest, Part
 from .results import InitializerFailed
+from .unpickling import unpickle
 from .wire import SCRIPT_MARK
 
 
 class Initialized:
-    """The state of a process that has run the pickled call in the file `path`."""
+    """The state of a process that has run the pickled call of `manifest`, whose parts `read` returns."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, manifest: Manifest, read: Callable[[Part], memoryview]) -> None:
         self._globals: dict[str, Any] = {}
         self._kept_names: frozenset[str] | None = None
         self._kept_classes: list[type] = []
         self._failure: BaseException | None = None
         try:
-            with path.open("rb") as file:
-                function, args, _ = self.load(file)
+            function, args, _ = unpickle(manifest, read, self.load)
             function(*args)
         except BaseException as error:  # noqa: BLE001 - `load` reports it
             self._failure = error
         self._kept_names = frozenset(self._globals)
 
-    def load(self, file: BinaryIO) -> Any:
+    def load(self, file: BinaryIO, buffers: Iterable[memoryview] = ()) -> Any:
         """Unpickle a call. Raises InitializerFailed, and whatever the pickle raises."""
         if self._failure is not None:
             raise InitializerFailed(f"the initializer failed: {self._failure!r}") from self._failure
-        unpickler = _Unpickler(file)
+        unpickler = _Unpickler(file, buffers=buffers)
         unpickler.wrappers = {
             "_make_function": self._make_function,
             "_function_setstate": self._fill_function,

@@ -18,7 +18,7 @@ from ..lane import PIECE_BYTES, WINDOW_US, Reply, Request, Sender
 from .content import CallContent
 from .reads import MAX_READ_ATTEMPTS
 from .state import UNREAD, Borrower, Call, Returned, Submitter, Worker, is_missing
-from .wire import FILE, FORGET, RESULTS, channel_name, result_name
+from .wire import FAILURE, FILE, FORGET, RESULTS, channel_name, result_name
 from .workers import TICK_S, Links
 
 LEASE = "calls."
@@ -117,14 +117,15 @@ class Leases:
         """Whether a lease on this worker should run `call`, the first that waits."""
         if worker.failed_leases >= MAX_FAILED_LEASES or not self._links.is_up(worker):
             return False
-        if call.content.inline:
+        parts = call.content.parts
+        if parts <= worker.parts:
             return True
-        if not (call.content.parts and worker.address):
-            return False
+        if parts == worker.refused_parts:
+            return False  # a task of its own tells the call why
 
-        # A lease has one large pickle, so it pays only if more calls have the same, as in a `map`.
+        # A lease has one set of large values, so it pays only if more calls have the same, as in a `map`.
         following = next(islice(self._scheduler.waiting.values(), 1, None), None)
-        return following is not None and following.content.parts == call.content.parts
+        return following is not None and following.content.parts == parts
 
     def open(self, worker: Worker, call: Call) -> Lease:
         """Record and return a new lease for calls with the modules of `call`."""
@@ -311,6 +312,7 @@ class Leases:
         """Start using a lease whose worker is ready."""
         if lease.status is None:
             lease.status = status
+            lease.worker.parts = lease.content.parts or lease.worker.parts
             lease.age_ticks = 0
             lease.quiet_ticks = 0
             self.imminent.pop(lease.task_id, None)
@@ -322,7 +324,10 @@ class Leases:
         """Forget a lease whose task has ended. If it has unfinished calls, read the rest of its journal."""
         for table in (self.live, self.imminent, self._ready, self._abandoned, self._near):
             table.pop(lease.task_id, None)
-        if status.state is not TaskState.FINISHED and not (
+        if status.data[:1] == FAILURE and lease.content.parts:
+            lease.worker.parts = frozenset()
+            lease.worker.refused_parts = lease.content.parts
+        elif status.state is not TaskState.FINISHED and not (
             lease.journal.size_bytes or lease.unanswered or lease is self.lent
         ):
             lease.worker.failed_leases += 1

@@ -18,7 +18,6 @@ from ....actors.framework import Framework
 from ....protocol.errors import InvalidInput, LocalError, MesosActorError, Unavailable
 from ....protocol.validation.workdirs import WorkdirName
 from ....runtime.connection import Connection
-from .content import Content
 
 RENEW_S = 600.0
 """The masters keep a workdir that no job names for half an hour after it was last sent. So a program that still needs
@@ -36,12 +35,12 @@ class _Archive(NamedTuple):
         return WorkdirName(hashlib.sha256(self.data).hexdigest(), len(self.data))
 
 
-def store_modules(cluster: Connection, role: str, archive: Content) -> str:
+def store_modules(cluster: Connection, role: str, archive: bytes) -> str:
     """Send the archive unless the masters have it, and return its workdir's name. Raises InvalidInput, Unavailable."""
     from ...results.shell.sending import send_folder  # many programs have no modules of their own
 
     try:
-        return send_folder(cluster, role, _Archive(archive.read(0, archive.size_bytes)))
+        return send_folder(cluster, role, _Archive(archive))
     except InvalidInput as error:
         raise InvalidInput(f"the program's own modules: {str(error).removeprefix('workdir: ')}") from None
 
@@ -55,7 +54,7 @@ class ModulesSent(NamedTuple):
     may_retry: bool = False
 
 
-def send_in_thread(cluster: Connection, framework: Framework, name: str, archive: Content) -> None:
+def send_in_thread(cluster: Connection, framework: Framework, name: str, archive: bytes) -> None:
     """Start `store_modules` for the role of `framework`, which is posted `ModulesSent`."""
 
     def send() -> None:
@@ -78,7 +77,7 @@ def send_in_thread(cluster: Connection, framework: Framework, name: str, archive
 class StoredModules:
     """Which archives the masters have, for the scheduler of calls. Pure: `send` starts a sending."""
 
-    def __init__(self, send: Callable[[str, Content], None]) -> None:
+    def __init__(self, send: Callable[[str, bytes], None]) -> None:
         self._send = send
         #: An archive's name -> its workdir.
         self.workdirs: dict[str, str] = {}
@@ -86,7 +85,7 @@ class StoredModules:
         self._is_sending = False
         self._failures = 0
 
-    def request(self, name: str, archive: Content, now_s: float) -> None:
+    def request(self, name: str, archive: bytes, now_s: float) -> None:
         """Send the archive, unless it was sent recently or a sending is under way."""
         if now_s >= self._renew_at_s:
             self._renew_at_s = now_s + RENEW_S

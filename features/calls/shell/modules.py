@@ -17,7 +17,6 @@ from types import ModuleType
 
 from ....protocol.errors import InvalidInput
 from ..lane import digest_of
-from .content import Content
 
 MAX_MODULES_BYTES = 16 << 20
 """Limit on the total source size. Larger projects should be installed on the agents."""
@@ -49,9 +48,9 @@ class OwnModules:
         self._specs: Mapping[Path, tuple[ModuleType, object]] = {}
         self._sources: dict[str, Path] = {}
         self._foreseen = self._reachable(Path(script)) if script is not None else {}
-        self._archive = (Content(), "")
+        self._archive = (b"", "")
 
-    def archive(self) -> tuple[Content, str]:
+    def archive(self) -> tuple[bytes, str]:
         """Return a zip file of the modules and a name that identifies it; empty if there are no modules. Raises
         InvalidInput above the size limit, or OSError."""
         with self._lock:
@@ -90,7 +89,7 @@ class OwnModules:
                 if is_mapped or path.as_posix().endswith(f"/{entry}"):
                     yield entry, path, module
 
-    def _packed(self, sources: dict[str, Path], specs: Mapping[Path, tuple[object, object]]) -> tuple[Content, str]:
+    def _packed(self, sources: dict[str, Path], specs: Mapping[Path, tuple[object, object]]) -> tuple[bytes, str]:
         files = {
             name: _first_read(path, specs[path][1] if path in specs else None)
             for name, path in sources.items()
@@ -103,14 +102,14 @@ class OwnModules:
                 "install them on the agents"
             )
         if not files:
-            return Content(), ""
+            return b"", ""
         buffer = io.BytesIO()
         with zipfile.ZipFile(buffer, "w") as archive:
             for name in sorted(files):
                 entry = zipfile.ZipInfo(name)  # no timestamp, to be reproducible
                 archive.writestr(entry, files[name], zipfile.ZIP_DEFLATED)
         data = buffer.getvalue()
-        return Content([data]), digest_of(data)
+        return data, digest_of(data)
 
 
 def _imports_of(script: Path, root: Path) -> set[Path]:

@@ -17,12 +17,14 @@ from typing import Any, NamedTuple, TypeVar
 import cloudpickle
 
 from ....actors.callback_names import names_in
-from ....protocol.errors import InvalidInput
-from .content import CallContent, Content
+from ..values import INLINE_BYTES, MIN_BUFFER_BYTES, PART_BYTES, Handle, Manifest, Outbox, Packer, Parcel, check_size
+from .arrays import ARRAY_REDUCERS
+from .content import CallContent
 from .handles import ClusterHandle
 from .modules import OwnModules
-from .sharing import PART_BYTES, SharedContent
-from .wire import INLINE_CALL_BYTES, MAX_CALL_BYTES, SCALARS, SCRIPT_MARK
+from .outbox import OUTBOX
+from .unpickling import resolve_handle
+from .wire import SCALARS, SCRIPT_MARK
 
 # -- whether a function would still be pickled as before, at a fraction of the cost of pickling it ---------------------
 
@@ -184,7 +186,7 @@ class FunctionCache:
             return cached.content
         snapshot = Snapshot(function)
         content = _content(function, (), {}, self._modules)
-        if content.size_bytes <= MAX_CACHED_BYTES and snapshot.is_current():
+        if content.size_bytes <= MAX_CACHED_BYTES and not content.parts and snapshot.is_current():
             if len(self._cached) >= MAX_CACHED_FUNCTIONS:
                 self._cached.clear()
             self._cached[id(function)] = _Cached(content, snapshot, modules, now_s + CACHE_S)
@@ -231,15 +233,24 @@ class CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
     """cloudpickle's pickler, which here also keeps the file names of code."""
 
     dispatch_table = ChainMap({CodeType: _code}, _REDUCERS)
-    has_handle = False
+    needs_credential = False
+    #: Collects the handles of `put`. None: they cannot be pickled.
+    handles: list[Handle] | None = None
 
     def reducer_override(self, obj: Any) -> Any:
-        if issubclass(type(obj), ClusterHandle):
-            self.has_handle = True
         # Every function that is pickled by value refers to several of cloudpickle's own, which the workers have.
         # Looking them up would be a large part of the cost of `submit`.
         if type(obj) is FunctionType and obj.__globals__ is cloudpickle.dumps.__globals__ and not obj.__closure__:
             return NotImplemented
+
+        if issubclass(type(obj), ClusterHandle):
+            self.needs_credential = True
+        elif type(obj) is Handle and self.handles is not None:
+            self.handles.append(obj)
+            return resolve_handle, (obj.encoded_manifest,)
+        elif (reduce := ARRAY_REDUCERS.get(type(obj).__name__)) and (array := reduce(obj)):
+            return array
+
         reduced = super().reducer_override(obj)
         if type(obj) is FunctionType and reduced is not NotImplemented and _is_script(obj.__globals__):
             self.globals_ref[id(obj.__globals__)][SCRIPT_MARK] = True
@@ -270,31 +281,35 @@ class _Pieces(io.RawIOBase):
         size_bytes = memoryview(data).nbytes
         self._size_bytes += size_bytes
         check_size(self._size_bytes)
-        if self._inline and self._size_bytes > INLINE_CALL_BYTES:
+        if self._inline and self._size_bytes > INLINE_BYTES:
             raise _NotInline
         self.pieces.append(bytes(data))
         return size_bytes
 
 
-def check_size(size_bytes: int) -> None:
-    """Raise InvalidInput if a call of this size cannot be sent."""
-    if size_bytes > MAX_CALL_BYTES:
-        raise InvalidInput(
-            f"the call is longer than {MAX_CALL_BYTES} bytes, which is the most that can be sent; "
-            "put larger arguments into files that the agents can read"
-        )
-
-
-def _pickled(call: Any) -> Content:
+def _pickled(call: Any) -> Parcel:
     """Pickle a call. Raises pickling errors and InvalidInput."""
     file = _Pieces(inline=True)
     pickler = CallPickler(file, protocol=5)
+    handles: list[Handle] = []
+    pickler.handles = handles
     with contextlib.suppress(_NotInline):
         pickler.dump(call)
-        return Content(file.pieces, pickler.has_handle)
-    return _pickled_in_parts(call)
+        if not handles:
+            return Parcel(Manifest(b"".join(file.pieces)), (), pickler.needs_credential)
+        packer = Packer(OUTBOX)
+        packer.handles += handles
+        return packer.finish([deque(file.pieces)], INLINE_BYTES, pickler.needs_credential)
+    return _pickled_in_parts(call, OUTBOX, PART_BYTES)
 
 
+def put(value: Any, outbox: Outbox = OUTBOX) -> Handle:
+    """Pickle a value once, for any number of calls. Raises pickling errors and InvalidInput."""
+    return Handle(_pickled_in_parts(value, outbox, inline_bytes=0))
+
+
+MAX_INLINE_INITIALIZER_BYTES = 4 << 10
+"""The workers' settings travel with every task, so a longer initializer is fetched."""
 MAX_SEARCHED = 20_000
 """Limit on the objects of a large call among which its large values are sought."""
 _CONTAINERS = (tuple, list, dict, set, frozenset)
@@ -323,7 +338,7 @@ class _ValueFinder(CallPickler):
         return 0
 
 
-def _pickled_in_parts(call: Any) -> Content:
+def _pickled_in_parts(call: Any, outbox: Outbox, inline_bytes: int) -> Parcel:
     """Pickle a large call so that a value gives the same bytes as in other calls.
 
     What precedes a value shifts its frames, and the numbers by which it refers to its own objects. So the values come
@@ -333,8 +348,17 @@ def _pickled_in_parts(call: Any) -> Content:
     finder = _ValueFinder()
     finder.dump(call)
 
+    packer = Packer(outbox)
+
+    def stays_in_pickle(buffer: pickle.PickleBuffer) -> bool:
+        if len(buffer.raw()) < MIN_BUFFER_BYTES:
+            return True
+        packer.add_buffer(buffer.raw())
+        return False
+
     file = _Pieces(inline=False)
-    pickler = CallPickler(file, protocol=5)
+    pickler = CallPickler(file, protocol=5, buffer_callback=stays_in_pickle)
+    pickler.handles = packer.handles
     sections: list[deque[bytes]] = [deque()]
     for value in finder.values:
         pickler.dump(value)
@@ -348,14 +372,16 @@ def _pickled_in_parts(call: Any) -> Content:
     pickler.dump(call)
     sections.append(deque(file.pieces))
     file.pieces.clear()
-    return SharedContent(sections, pickler.has_handle)
+    return packer.finish(sections, inline_bytes, pickler.needs_credential)
 
 
-def pickled_initializer(initializer: Callable[..., object] | None, args: Iterable[Any]) -> CallContent:
-    """Pickle an initializer's call; empty for None. Raises TypeError, pickling errors and InvalidInput."""
-    if initializer is not None and not callable(initializer):
+def pickled_initializer(initializer: Callable[..., object] | None, args: Iterable[Any]) -> Parcel | None:
+    """Pickle an initializer's call, if there is one. Raises TypeError, pickling errors and InvalidInput."""
+    if initializer is None:
+        return None
+    if not callable(initializer):
         raise TypeError("initializer must be a callable")
-    return CallContent(Content() if initializer is None else _pickled((initializer, tuple(args), {})))
+    return _pickled_in_parts((initializer, tuple(args), {}), OUTBOX, MAX_INLINE_INITIALIZER_BYTES)
 
 
 def apply_to_chunk(fn: Callable[..., R], chunk: list[tuple[Any, ...]]) -> list[R]:

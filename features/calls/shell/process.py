@@ -16,7 +16,7 @@ import select
 import socket
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import cache, partial
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -27,19 +27,18 @@ import cloudpickle
 import msgspec
 
 from ..lane import STARTED, Payload, entry_end
+from ..values import Manifest
 from . import wire
 from .handles import UNFINISHED
 from .initializer import Initialized
 from .output import print_by_line
 from .results import raised, returned, short_result
-from .wire import CallData, WorkerSettings, begun_line, call_path, channel_name, framed, read_framed, result_name
+from .unpickling import map_part, unpickle
+from .wire import CallData, WorkerSettings, begun_line, channel_name, framed, read_framed, result_name
 
 _CALLS = msgspec.msgpack.Decoder(CallData)
 _BATCHES = msgspec.msgpack.Decoder(list[Payload])
 _LOCAL_CALLS = msgspec.msgpack.Decoder(tuple[int, bytes, bytes])
-
-Source = bytes | Callable[[], BinaryIO]
-"""A pickle, or a function that opens one."""
 
 
 class Setup(msgspec.Struct, frozen=True):
@@ -54,32 +53,15 @@ class Setup(msgspec.Struct, frozen=True):
 def outcome(task_id: str, data: bytes, sandbox: Path, settings: WorkerSettings) -> tuple[bytes, str]:
     """Run a task's call. Returns its encoded result and a summary of its exception, empty if there was none."""
     call = _CALLS.decode(data)
-    source = _source_of(call, task_id, str(sandbox))
-    return _outcome(source, call.arguments, str(sandbox / wire.RESULTS / Path(task_id).name), settings)
+    return _outcome(call, call.arguments, str(sandbox / wire.RESULTS / Path(task_id).name), settings)
 
 
-def _source_of(call: CallData, task_id: str, sandbox: str) -> Source:
-    if not call.size_bytes:
-        return call.pickled
-
-    from .sharing import open_parts  # hashlib would slow the start of every process
-
-    return partial(open_parts if call.parts else _open_and_delete, call_path(Path(sandbox), task_id))
-
-
-def _open_and_delete(path: Path) -> BinaryIO:
-    file = path.open("rb")
-    path.unlink()
-    return file
-
-
-def _outcome(source: Source, arguments: bytes, path: str, settings: WorkerSettings) -> tuple[bytes, str]:
+def _outcome(call: CallData, arguments: bytes, path: str, settings: WorkerSettings) -> tuple[bytes, str]:
     try:
-        state = _initialized(path.rpartition(f"/{wire.RESULTS}/")[0]) if settings.initializer_bytes else None
         # Unpickled for every call, so that no call sees the changes of another in the function's state.
-        function, args, kwargs = _opened(source, state)
+        function, args, kwargs = _unpickle_call(call, path, settings)
         if arguments:
-            args, kwargs = _opened(arguments)
+            args, kwargs = pickle.loads(arguments)  # noqa: S301 - the submitter's, like the function
         value = function(*args, **kwargs)
         return short_result(value, settings) or returned(value, Path(path), settings), ""
     except BaseException as error:  # noqa: BLE001 - also SystemExit: the call's end is not the process's
@@ -87,17 +69,26 @@ def _outcome(source: Source, arguments: bytes, path: str, settings: WorkerSettin
 
 
 @cache
-def _initialized(sandbox: str) -> Initialized:
+def _initialized(values: Path, initializer: Manifest) -> Initialized:
     """Run the initializer, once in this process."""
-    return Initialized(Path(sandbox, wire.INITIALIZER))
+    return Initialized(initializer, partial(map_part, values))
 
 
-def _opened(source: Source, state: Initialized | None = None) -> Any:
+@cache
+def _values_directory(sandbox: str) -> Path:
+    return Path(sandbox, wire.VALUES)
+
+
+def _unpickle_call(call: CallData, result_path: str, settings: WorkerSettings) -> Any:
     """Unpickle the submitter's data, which may run arbitrary code."""
-    if isinstance(source, bytes):
-        return state.load(io.BytesIO(source)) if state else pickle.loads(source)  # noqa: S301
-    with source() as file:
-        return state.load(file) if state else pickle.load(file)  # noqa: S301
+    if call.manifest is None and settings.initializer is None:
+        return pickle.loads(call.pickled)  # noqa: S301
+
+    values = _values_directory(result_path.rpartition(f"/{wire.RESULTS}/")[0])
+    load = pickle.load if settings.initializer is None else _initialized(values, settings.initializer).load
+    if call.manifest is None:
+        return load(io.BytesIO(call.pickled))
+    return unpickle(call.manifest, partial(map_part, values), load)
 
 
 def serve(connection: Connection) -> None:
@@ -149,7 +140,7 @@ def _serve_lease(task_id: str, setup: Setup, local: _LocalServer, *descriptors: 
     """Run a lease's calls until the worker ends it. `LeaseRunner` in worker.py describes the descriptors."""
     results = f"{setup.sandbox}/{wire.RESULTS}/"
     own_pid = os.getpid()
-    source: Source = b""
+    call = CallData()
     with (
         open(descriptors[0], "rb", buffering=0) as channel,
         open(descriptors[1], "rb", buffering=0) as permits,
@@ -164,8 +155,8 @@ def _serve_lease(task_id: str, setup: Setup, local: _LocalServer, *descriptors: 
                 os._exit(1)  # the client may have read the journal already, and given this call to another worker
             began_ns = time.perf_counter_ns()
             if function:
-                source = _source_of(_CALLS.decode(function), task_id, setup.sandbox)
-            result, _ = _outcome(source, arguments, results + result_name(task_id, number), setup.settings)
+                call = _CALLS.decode(function)
+            result, _ = _outcome(call, arguments, results + result_name(task_id, number), setup.settings)
             _after_call(own_pid)
             # Flushed with the next call's start, or at the end of the batch.
             journal.write(entry_end(result, (time.perf_counter_ns() - began_ns) // 1_000))
@@ -234,7 +225,7 @@ class _LocalServer:
             return
         number, function, arguments = _LOCAL_CALLS.decode(message)
         path = self._results + result_name(self._name, number)
-        result, _ = _outcome(_CALLS.decode(function).pickled, arguments, path, self._settings)
+        result, _ = _outcome(_CALLS.decode(function), arguments, path, self._settings)
         _after_call(self._own_pid)
         connection.sendall(framed(result), socket.MSG_NOSIGNAL)
 

@@ -6,7 +6,7 @@ import io
 import pickle
 import sys
 import traceback
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures.process import BrokenProcessPool
 from pathlib import Path
 from types import FunctionType
@@ -16,10 +16,14 @@ import cloudpickle
 import msgspec
 
 from .bootstrap import missing_module_hint
+from .unpickling import HUGE_BYTES, Pieces, allocate
 from .wire import FAILURE, FILE, SCALARS, VALUE, Failure, FileNote, WorkerSettings
 
 MAX_TEXT_CHARS = 100_000
 """Maximum length of an exception's message and of its traceback."""
+BUFFER = b"B"
+SIZE_BYTES = 8
+"""A result's largest buffers follow its pickle, each ending with its size and BUFFER. No pickle ends with that byte."""
 
 
 class WorkerLost(BrokenProcessPool):
@@ -115,10 +119,21 @@ def returned(value: Any, path: Path, settings: WorkerSettings) -> bytes:
 
 
 def _written(value: Any, dump: Callable[..., None], path: Path, settings: WorkerSettings) -> bytes:
+    buffers: list[memoryview] = []
+
+    def stays_in_pickle(buffer: pickle.PickleBuffer) -> bool:
+        if len(buffer.raw()) < HUGE_BYTES:
+            return True
+        buffers.append(buffer.raw())
+        return False
+
     writer = ResultWriter(path, settings)
     try:
         writer.write(VALUE)
-        dump(value, writer, protocol=5)
+        dump(value, writer, protocol=5, buffer_callback=stays_in_pickle)
+        for buffer in buffers:
+            writer.write(buffer)
+            writer.write(len(buffer).to_bytes(SIZE_BYTES) + BUFFER)
         return writer.finish()
     except BaseException:
         writer.discard()
@@ -198,33 +213,36 @@ def _pickled(value: Any, pickler: type[cloudpickle.Pickler]) -> bytes:
 # -- at home ----------------------------------------------------------------------------------------------------------
 
 
-class Pieces(io.RawIOBase):
-    """Reads the pieces of a large result as a stream, without another copy."""
+def _copy_buffers(pieces: Sequence[bytes | memoryview]) -> list[memoryview]:
+    """Return the buffers behind a result's pickle. Mapping a result's file would keep its room on the worker's disk."""
+    rest = [memoryview(piece) for piece in pieces]
 
-    def __init__(self, pieces: Iterable[bytes | memoryview]) -> None:
-        self._pieces = iter(pieces)
-        self._rest = memoryview(b"")
+    def fill_from_end(target: memoryview) -> memoryview:
+        end = len(target)
+        while end:
+            piece = rest.pop()
+            if len(piece) > end:
+                rest.append(piece[:-end])
+                piece = piece[-end:]
+            target[end - len(piece) : end] = piece
+            end -= len(piece)
+        return target
 
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, target: Any) -> int:
-        if not self._rest:
-            self._rest = memoryview(next(self._pieces, b""))
-        size = min(len(self._rest), len(target))
-        target[:size] = self._rest[:size]
-        self._rest = self._rest[size:]
-        return size
+    buffers = []
+    while rest[-1][-1:] == BUFFER:
+        trailer = fill_from_end(memoryview(bytearray(SIZE_BYTES + len(BUFFER))))
+        buffers.append(fill_from_end(allocate(int.from_bytes(trailer[:SIZE_BYTES]))))
+    return buffers[::-1]
 
 
 def opened(pieces: Sequence[bytes | memoryview]) -> tuple[Any, BaseException | None]:
     """Decode a call's return value or exception. An exception keeps its original class where possible."""
     try:
-        if len(pieces) == 1 and pieces[0][:1] == VALUE:
+        if len(pieces) == 1 and pieces[0][:1] == VALUE and pieces[0][-1:] != BUFFER:
             return pickle.loads(pieces[0][1:]), None  # noqa: S301 - as below
         result = io.BufferedReader(Pieces(pieces))
         if result.read(1) == VALUE:
-            return pickle.load(result), None  # noqa: S301 - our own worker's answer to our own call
+            return pickle.load(result, buffers=_copy_buffers(pieces)), None  # noqa: S301 - our own worker's answer
     except BaseException as unpicklable:  # noqa: BLE001 - opening a pickle may raise anything; it is the call's result
         error: BaseException = RemoteError(f"the result cannot be unpickled here: {unpicklable!r}")
         error.__cause__ = unpicklable

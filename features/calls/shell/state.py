@@ -11,6 +11,7 @@ from ....protocol.ids import AgentId
 from ....protocol.messages.containers import REMOVED, FileData
 from ....protocol.messages.values import ExecutorInfo, Status
 from ....protocol.task_state import Reason, TaskState
+from ..values import Part
 from .content import CallContent
 from .wire import ENDED, FileNote, LaneAddress
 
@@ -42,6 +43,9 @@ class Worker(msgspec.Struct, eq=False):
     address: LaneAddress | None = None
     failed_leases: int = 0
     idle_ticks: int = 0
+    #: The large values that it has fetched last, and those that a lease could not fetch.
+    parts: frozenset[Part] = frozenset()
+    refused_parts: frozenset[Part] = frozenset()
     #: Task ids of the calls and leases it has now.
     busy: dict[str, None] = {}
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
-from pathlib import Path
 
 import msgspec
+
+from ..values import INLINE_BYTES, MAX_VALUE_BYTES, Manifest
 
 HEADER_BYTES = 4
 
@@ -29,15 +30,6 @@ def _read_exactly(descriptor: int, size_bytes: int) -> bytes:
     return data
 
 
-INLINE_CALL_BYTES = 512 << 10
-"""Maximum size of a pickled call that is sent inside its task."""
-MAX_CALL_BYTES = (1 << 30) + (1 << 20)
-"""Maximum size of any pickled call: 1 GiB of data plus pickle overhead."""
-INLINE_RESULT_BYTES = 512 << 10
-"""Maximum size of a result that is sent inside a status update."""
-MAX_RESULT_BYTES = MAX_CALL_BYTES
-"""Maximum size of any result; a larger one fails its call."""
-
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes})
 """The types whose values refer to no other object, and so are pickled by shorter ways."""
 VALUE = b"V"
@@ -48,8 +40,9 @@ ENDED = b"X"
 """First byte of a result: a pickled value, a `Failure`, a `FileNote`, a text that names both Python versions, or a
 marker that the process exited during the call."""
 FORGET = b"D"
-PIECE = b"A"
-"""First byte of a message to a worker: remove the result file of the task named by the rest; a `Piece`."""
+"""First byte of a message to a worker: remove the result file of the task named by the rest."""
+PARTS = b"A"
+"""First byte of a worker's `Question` about large values, and of the `Answer`."""
 ADDRESS = b"L"
 RELAYED = b"R"
 """First byte of a message in either direction: a `LaneAddress` or the request for it; a frame of the lane."""
@@ -68,12 +61,10 @@ the boot id of the host."""
 BEGUN_LINE_BYTES = 64
 RESULTS = "results"
 """Directory of large results and of the leases' journals and sockets in the sandbox."""
-INITIALIZER = "initializer"
-"""The file with the pickled initializer in the sandbox."""
 SCRIPT_MARK = "__mesos_actor_script__"
 """A key in the pickled globals of the functions of the submitter's script."""
-CALLS = "calls"
-"""Directory of large calls in the sandbox."""
+VALUES = ".values"
+"""The link in the sandbox to the parts of large values that the worker holds."""
 
 
 class WorkerSettings(msgspec.Struct, frozen=True):
@@ -85,10 +76,11 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     """The master addresses, for calls that create their own executors."""
     key_dir: str = ""
     """The submitter's key directory. Agent hosts that provide a key use the same path."""
-    inline_result_bytes: int = INLINE_RESULT_BYTES
-    max_result_bytes: int = MAX_RESULT_BYTES
-    initializer_bytes: int = 0
-    """Size of the pickled call that each process runs first. The worker requests it."""
+    inline_result_bytes: int = INLINE_BYTES
+    """A longer result goes to a file."""
+    max_result_bytes: int = MAX_VALUE_BYTES
+    initializer: Manifest | None = None
+    """The call that each process runs first."""
     max_tasks_per_child: int | None = None
     lane_key: str = ""
     """The submitter's public key for the lane (Z85). If empty, the worker does not listen."""
@@ -112,45 +104,16 @@ class LaneAddress(msgspec.Struct, frozen=True):
     error: str = ""
 
 
-class Part(msgspec.Struct, frozen=True, array_like=True):
-    """A stretch of a large call's pickle, named by its content, which other calls may have too."""
-
-    digest: bytes
-    size_bytes: int
-
-
 class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
     """The data of a call's task."""
 
     pickled: bytes = b""
-    size_bytes: int = 0
-    """Size of a pickled call that is not sent inline. The worker requests it."""
+    manifest: Manifest | None = None
+    """Replaces `pickled` in a call with large values or handles. In a lease, names the parts that its calls may use."""
     arguments: bytes = b""
-    """Pickled positional and keyword arguments that replace those in `pickled`."""
+    """Pickled positional and keyword arguments that replace those of the call."""
     lease: bool = False
     """The task is a lease: its calls arrive over the lane."""
-    parts: tuple[Part, ...] = ()
-    """What a pickle of `size_bytes` consists of. The worker requests only the parts that it lacks. Without parts, it
-    requests the whole pickle."""
-
-
-class Wanted(msgspec.Struct, frozen=True):
-    """A worker's request for part of a call's pickle."""
-
-    task_id: str
-    what: str
-    """CALLS or INITIALIZER."""
-    begin_bytes: int
-    end_bytes: int
-
-
-class Piece(msgspec.Struct, frozen=True):
-    """The answer to `Wanted`, in several messages."""
-
-    task_id: str
-    what: str
-    offset_bytes: int
-    data: bytes
 
 
 class Failure(msgspec.Struct, frozen=True):
@@ -181,8 +144,3 @@ def result_name(task_id: str, number: int) -> str:
 def channel_name(task_id: str) -> str:
     """Return the file name of a lease's local channel. It also stands for the lease in the names of large results."""
     return f"{task_id}.local"
-
-
-def call_path(sandbox: Path, task_id: str) -> Path:
-    """Return the path of a large call's file: the places of its parts if it has any, or else its pickle."""
-    return sandbox / CALLS / Path(task_id).name

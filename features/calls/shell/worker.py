@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import multiprocessing
 import os
 import queue
@@ -21,7 +22,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from multiprocessing.connection import Connection, wait
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -30,169 +31,25 @@ from ....isolation.launcher.process_tree import boot_id
 from ....isolation.memory_use import read_process_memory
 from ....isolation.portable_calls import pidfd_open
 from ....protocol.errors import LocalError
-from ....protocol.flow import Download, Flow
 from ....protocol.ids import TaskId
 from ....protocol.messages.values import Statistics, Task
 from ....protocol.task_state import TaskState
 from ....runtime.credentials import secrets_with_key
 from ....runtime.session import run_executor
 from ....transport.lane import LaneListener
+from ..inbox import Inbox, Source
 from ..lane import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, OVERDUE_S, Payload, Receiver, Reply, Request
+from ..values import Answer, Manifest, Question
 from . import wire
 from .bootstrap import problems
 from .output import OutputTail
 from .process import Setup
-from .sharing import Gap, PartCache
+from .results import raised
+from .store import HostStore
 from .unpacking import unpack_modules
-from .wire import CallData, LaneAddress, Piece, Wanted, WorkerSettings, begun_line, call_path, channel_name, framed
+from .wire import CallData, LaneAddress, WorkerSettings, begun_line, channel_name, framed
 
-LOOK_AGAIN_S = 0.05
-FETCH = "fetch/"
-"""Prefix of the timer for a request's timeout; the task id follows."""
-
-Ready = Callable[[TaskId, str], None]
-"""Called with `(task_id, error)` when all files have arrived or the fetch has failed."""
-
-
-class _Fetch(msgspec.Struct, eq=False):
-    """The transfer of one file of a call. Offsets count from the start of the pickle, also for a `gap` in it."""
-
-    what: str
-    download: Download
-    file: BinaryIO
-    gap: Gap | None = None
-
-
-class CallFiles:
-    """Fetches large calls into the sandbox of `executor`, which forwards its callbacks
-    here. Retries without limit: if the submitter is gone, the call ends with its framework."""
-
-    def __init__(self, executor: Executor, sandbox: Path, ready: Ready) -> None:
-        self._executor = executor
-        self._sandbox = sandbox
-        self._ready = ready
-        self.initializer_bytes = 0
-        self._fetches: dict[TaskId, _Fetch] = {}
-        self._flow = Flow()
-        self.parts = PartCache(sandbox)
-        #: The calls whose parts are being fetched for another call on this host.
-        self._waiting: dict[TaskId, CallData] = {}
-
-    def want(self, task_id: TaskId, call: CallData) -> None:
-        """Call `ready` once this call's files are available, which may be immediately."""
-        try:
-            is_ready = self._want_initializer(task_id) and self._want_pickle(task_id, call)
-        except OSError as error:
-            self._ready(task_id, f"the call's files cannot be written: {error}")
-            return
-        if is_ready:
-            self._ready(task_id, "")
-
-    # Each of these returns whether its file is there. If not, it arranges that `want` is called again.
-
-    def _want_initializer(self, task_id: TaskId) -> bool:
-        if not self.initializer_bytes or (self._sandbox / wire.INITIALIZER).exists():
-            return True
-        download = Download(self._flow, 0, self.initializer_bytes)
-        self._begin(task_id, _Fetch(wire.INITIALIZER, download, self._create_file(task_id)))
-        return False
-
-    def _want_pickle(self, task_id: TaskId, call: CallData) -> bool:
-        if call.parts:
-            return self._want_parts(task_id, call)
-        if not call.size_bytes or call_path(self._sandbox, task_id).exists():
-            return True
-        self._begin(task_id, _Fetch(wire.CALLS, Download(self._flow, 0, call.size_bytes), self._create_file(task_id)))
-        return False
-
-    def _want_parts(self, task_id: TaskId, call: CallData) -> bool:
-        self.parts.pin(task_id, call.parts)
-        gap = self.parts.first_gap(call.parts)
-        if gap is None:
-            self.parts.write_extents(task_id)
-            return True
-
-        under_way = {part for fetch in self._fetches.values() if fetch.gap for part in fetch.gap.parts}
-        if under_way.isdisjoint(gap.parts):
-            download = Download(self._flow, gap.begin_bytes, gap.end_bytes)
-            self._begin(task_id, _Fetch(wire.CALLS, download, self._create_file(task_id), gap=gap))
-        else:
-            self._wait(task_id, call)
-        return False
-
-    def _create_file(self, task_id: TaskId) -> BinaryIO:
-        return (self._sandbox / wire.CALLS / f"{task_id}.part").open("wb")
-
-    def _wait(self, task_id: TaskId, call: CallData) -> None:
-        self._waiting[task_id] = call
-        self._executor.set_timer(FETCH + task_id, LOOK_AGAIN_S)
-
-    def _begin(self, task_id: TaskId, fetch: _Fetch) -> None:
-        self._fetches[task_id] = fetch
-        self._ask(task_id, fetch)
-
-    def _ask(self, task_id: TaskId, fetch: _Fetch) -> None:
-        now_s = self._executor.now_s
-        for piece in fetch.download.next_requests(now_s):
-            self._executor.message(msgspec.msgpack.encode(Wanted(task_id, fetch.what, piece.start, piece.stop)))
-        self._executor.set_timer(FETCH + task_id, fetch.download.wait_s(now_s))
-
-    def on_piece(self, data: bytes) -> None:
-        """Handle a piece."""
-        piece = msgspec.msgpack.decode(data, type=Piece)
-        task_id = TaskId(piece.task_id)
-        fetch = self._fetches.get(task_id)
-        if fetch is None or piece.what != fetch.what:
-            return
-        if len(piece.data) != fetch.download.sizes_bytes.get(piece.offset_bytes, len(piece.data)):
-            return  # a late answer for an earlier fetch
-        try:
-            fetch.file.writelines(fetch.download.add(piece.offset_bytes, piece.data, self._executor.now_s))
-            if fetch.download.is_complete:
-                self._finish(task_id, fetch)
-            else:
-                self._ask(task_id, fetch)
-        except OSError as error:
-            self.drop(task_id)
-            self._ready(task_id, f"the call's files cannot be written: {error}")
-
-    def _finish(self, task_id: TaskId, fetch: _Fetch) -> None:
-        """Move the file to its final name, under which it is always complete."""
-        fetch.file.close()
-        call = msgspec.msgpack.decode(self._executor.tasks[task_id].data, type=CallData)
-        if fetch.what == wire.INITIALIZER:
-            Path(fetch.file.name).rename(self._sandbox / wire.INITIALIZER)
-        elif fetch.gap is not None:
-            self.parts.add(fetch.gap, Path(fetch.file.name))
-        else:
-            Path(fetch.file.name).rename(call_path(self._sandbox, task_id))
-        self._forget(task_id)
-        self.want(task_id, call)
-
-    def on_timer(self, name: str) -> None:
-        """Handle a request's timeout."""
-        task_id = TaskId(name.removeprefix(FETCH))
-        fetch = self._fetches.get(task_id)
-        if fetch is not None:
-            self._ask(task_id, fetch)
-        elif call := self._waiting.pop(task_id, None):
-            self.want(task_id, call)
-
-    def drop(self, task_id: TaskId) -> bool:
-        """Stop fetching for this call. Returns whether a fetch was in progress."""
-        fetch = self._forget(task_id)
-        if fetch is None:
-            return self._waiting.pop(task_id, None) is not None
-        fetch.download.close()
-        fetch.file.close()
-        Path(fetch.file.name).unlink(missing_ok=True)
-        return True
-
-    def _forget(self, task_id: TaskId) -> _Fetch | None:
-        self._executor.cancel_timer(FETCH + task_id)
-        return self._fetches.pop(task_id, None)
-
-
+_ANSWERS = msgspec.msgpack.Decoder(Answer)
 _REQUESTS = msgspec.msgpack.Decoder(Request)
 
 
@@ -340,6 +197,9 @@ KILL = "kill/"
 """Prefix of the timer that kills a call after its grace period; the task id follows."""
 TERMINATE = "terminate/"
 """Prefix of the timer that sends SIGTERM to a lease's process; the task id follows."""
+MIN_TIMER_S = 0.001
+FETCH = "fetch/"
+"""The timer of the inbox."""
 OUTPUT = "output/"
 OUTPUT_S = 0.25
 """The timer, and its interval, with which a busy worker looks whether a call has printed."""
@@ -370,8 +230,7 @@ class LeaseReady(NamedTuple):
 
 def prepare(sandbox: Path, slots: int = 1) -> None:
     """Create the files and directories that call processes use."""
-    for name in (wire.RESULTS, wire.CALLS):
-        (sandbox / name).mkdir(exist_ok=True)
+    (sandbox / wire.RESULTS).mkdir(exist_ok=True)
     (sandbox / wire.BEGUN).touch()
     with (sandbox / wire.BEGUN).open("r+b") as lines:
         lines.seek(slots * wire.BEGUN_LINE_BYTES)
@@ -490,7 +349,8 @@ class CallableExecutor(Executor):
         self.lane: LaneServer | None = None
         self.sandbox = sandbox
         self.start = start
-        self.files = CallFiles(self, sandbox, self._on_ready)
+        self.inbox = Inbox(HostStore(sandbox, sandbox / wire.VALUES))
+        self._submitter = Source(self._ask)
         self.settings = WorkerSettings((0, 0), 1)
         self.refusal = ""
         self.modules: Path | None = None
@@ -517,7 +377,6 @@ class CallableExecutor(Executor):
                 "use the same minor version on both sides"
             )
         prepare(self.sandbox, self.settings.slots)
-        self.files.initializer_bytes = self.settings.initializer_bytes
         if self.settings.cwd and not os.access(self.settings.cwd, os.X_OK):
             text = f"{self.agent_host} cannot enter {os.fsdecode(self.settings.cwd)!r}, so calls there run in a sandbox"
             self.message(wire.NO_CWD + f"{text}; return their results instead of writing files".encode())
@@ -542,8 +401,33 @@ class CallableExecutor(Executor):
         call = msgspec.msgpack.decode(task.data, type=CallData)
         if not call.lease:
             self.set_timer(task.task_id, TELL_RUNNING_AFTER_S)
-        self.files.want(task.task_id, call)
+        self._fetch(task.task_id, call.manifest or Manifest())
         self.set_timer(OUTPUT, OUTPUT_S)
+
+    def _fetch(self, task_id: TaskId, manifest: Manifest) -> None:
+        """Fetch a task's large values. There is no time limit: if the submitter is gone, its framework ends."""
+        if initializer := self.settings.initializer:  # any task may need a new process
+            manifest = msgspec.structs.replace(manifest, of_handles=manifest.of_handles + initializer.parts)
+        if not manifest.parts:
+            self._start_task(task_id)
+            return
+        self.inbox.want(task_id, self._submitter, manifest, partial(self._on_fetched, task_id), self.now_s)
+        self._advance_inbox()
+
+    def _ask(self, question: Question) -> None:
+        self.message(wire.PARTS + msgspec.msgpack.encode(question))
+
+    def _advance_inbox(self) -> None:
+        self.inbox.advance(self.now_s)
+        if self.inbox.due_s < math.inf:
+            self.set_timer(FETCH, max(MIN_TIMER_S, self.inbox.due_s - self.now_s))
+
+    def _on_fetched(self, task_id: TaskId, error: str) -> None:
+        if error:
+            path = self.sandbox / wire.RESULTS / Path(task_id).name
+            self.on_posted(CallOutcome(task_id, *raised(OSError(error), path, self.settings)))
+        else:
+            self._start_task(task_id)
 
     def _report_output(self) -> None:
         """Send the submitter what calls have printed since the last time."""
@@ -552,27 +436,24 @@ class CallableExecutor(Executor):
         if self.settings.show_output and self.tasks:
             self.set_timer(OUTPUT, OUTPUT_S)
 
-    def _on_ready(self, task_id: TaskId, error: str) -> None:
-        """Handle the success or failure of fetching a call's files."""
+    def _start_task(self, task_id: TaskId) -> None:
         data = self.tasks[task_id].data
         descriptors: Sequence[int] = ()
-        if self.lane is not None and not error and msgspec.msgpack.decode(data, type=CallData).lease:
+        if self.lane is not None and msgspec.msgpack.decode(data, type=CallData).lease:
             try:
                 descriptors = self.lane.open(task_id, partial(self.post, LeaseReady(task_id)))
                 self.set_timer(SILENCE, SILENCE_S)
             except OSError as failure:
-                error = f"the lease cannot be opened: {failure}"
-        if error:
-            self.on_posted(CallOutcome(task_id, b"", error))
-            return
+                self.on_posted(CallOutcome(task_id, b"", f"the lease cannot be opened: {failure}"))
+                return
         if self.slots < self.settings.slots:
             threading.Thread(target=self._work, args=(self.slots,), name=f"slot-{self.slots}", daemon=True).start()
             self.slots += 1
         self.calls.put((task_id, data, descriptors))
 
     def on_timer(self, name: str) -> None:
-        if name.startswith(FETCH):
-            self.files.on_timer(name)
+        if name == FETCH:
+            self._advance_inbox()
         elif name.startswith(KILL):
             self._signal(TaskId(name.removeprefix(KILL)), signal.SIGKILL)
         elif name.startswith(TERMINATE):
@@ -591,7 +472,7 @@ class CallableExecutor(Executor):
                 self.update(value.task_id, TaskState.RUNNING)
             return
         task_id, result, line, statistics = value
-        self.files.parts.release(task_id)
+        self.inbox.release(task_id, self.now_s)
         self._report_output()
         if self.lane is not None and task_id in self.lane.leases:
             self.lane.leases.pop(task_id).close()
@@ -633,7 +514,7 @@ class CallableExecutor(Executor):
         else:
             self._signal(task_id, signal.SIGTERM)
         self.set_timer(KILL + task_id, grace_s)
-        if self.files.drop(task_id):
+        if self.inbox.is_waiting(task_id):
             self.on_posted(CallOutcome(task_id, b"", NOT_BEGUN))
 
     def _signal(self, task_id: TaskId, number: signal.Signals) -> None:
@@ -643,8 +524,9 @@ class CallableExecutor(Executor):
             process.signal(number)
 
     def on_message(self, data: bytes) -> None:
-        if data[:1] == wire.PIECE:
-            self.files.on_piece(data[1:])
+        if data[:1] == wire.PARTS:
+            self.inbox.on_answer(self._submitter, _ANSWERS.decode(memoryview(data)[1:]), self.now_s)
+            self._advance_inbox()
         elif data[:1] == wire.FORGET:
             with contextlib.suppress(FileNotFoundError):
                 (self.sandbox / wire.RESULTS / Path(data[1:].decode()).name).unlink()
@@ -704,6 +586,6 @@ def main() -> None:
     try:
         run_executor(worker)
     finally:
-        worker.files.parts.clear()
+        worker.inbox.store.close()
         if worker.lane is not None:
             worker.lane.close()

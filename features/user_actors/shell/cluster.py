@@ -142,7 +142,7 @@ class Cluster(ThreadedCluster):
 
         self._check_open()
         archive, name = self._modules.archive()
-        code = pack(kind, archive.read(0, archive.size_bytes))
+        code = pack(kind, archive)
 
         sent = self._sent
         now_s = time.time()  # unlike the monotonic clock, this counts a laptop's sleep

@@ -11,6 +11,7 @@ from ....protocol.errors import InvalidInput, LocalError, Unavailable
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TaskState
 from ....runtime.logs import Log
+from ...calls.shell.store import MemoryStore
 from ..api import Actor
 from ..client import Client, OnAnswer
 from ..cluster import ClassTable, Packed
@@ -89,6 +90,9 @@ class _Node(ThreadPlatform):
     def end(self, error: BaseException | None) -> None:
         if not self.ended.done():
             self.ended.set_result(None) if error is None else self.ended.set_exception(error)
+
+    def new_store(self) -> MemoryStore:
+        return MemoryStore()
 
     def log(self, text: str) -> None:
         self._warn(text)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from ....transport.lane import MAX_SHARED_FRAMES, LaneDialer
 from ....transport.routing.routes import Routes
+from ...calls.shell.outbox import OUTBOX
 from ..frames import MAX_FRAME_BYTES, LaneAddress
 
 MAX_LINKS = 256
@@ -17,6 +18,8 @@ SWEEP_S = 30.0
 
 class WorkerLinks:
     """Passes the frames from all workers to `on_frame`. Belongs to the thread of the running asyncio loop."""
+
+    outbox = OUTBOX
 
     def __init__(self, on_frame: Callable[[bytes], None], log: Callable[[str], None], routes: Routes) -> None:
         self._log = log

@@ -17,6 +17,8 @@ from ....protocol.errors import LocalError, MesosActorError
 from ....runtime.client_thread import ClientThread
 from ....runtime.logs import Log, ProgramLog
 from ....runtime.loop_signals import ends_by_interrupt
+from ...calls.shell.outbox import OUTBOX
+from ...calls.values import Handle
 from ..api import Handler
 from ..caller import Call
 from ..client import Client, OnAnswer
@@ -72,6 +74,8 @@ def _pass_on(callback: Callable[[], object], wrapper: asyncio.Future[Any]) -> No
 
 class ThreadedCluster(BaseCluster):
     """A subclass provides the thread's coroutine, `_run`, and calls `_start` at the end of its constructor."""
+
+    _outbox = OUTBOX
 
     def __init__(self, timeout_s: float, log: Log | None, role: str = "*") -> None:
         self._log = log or ProgramLog()
@@ -160,6 +164,11 @@ class ThreadedCluster(BaseCluster):
             super()._told(name, handler, outcome, data)
         except Exception as error:  # noqa: BLE001 - the user's callback must not end all other calls
             self._warn(f"on_dead_letter has raised {error!r}")
+
+    def _put(self, value: Any) -> Handle:
+        from ...calls.shell.pickling import put  # a program that only calls actors needs no pickler
+
+        return put(value)
 
     def _pause(self, for_s: float) -> None:
         time.sleep(for_s)

@@ -12,17 +12,18 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
+from ...calls.shell.outbox import OUTBOX
 from ..worker import Worker
 
 
-def make_array(dtype: str, shape: tuple[int, ...], data: bytes) -> Any:
+def make_array(dtype: str, shape: tuple[int, ...], data: bytes | memoryview) -> Any:
     """Return a writable array; only this imports NumPy. Raises ValueError or TypeError if the parts do not fit, or
     NumPy is not installed."""
     try:
         numpy = import_module("numpy")
     except ImportError:
         raise ValueError("the message has a NumPy array; install numpy where it is received") from None
-    return numpy.frombuffer(bytearray(data), dtype).reshape(shape)
+    return numpy.frombuffer(data if isinstance(data, memoryview) else bytearray(data), dtype).reshape(shape)
 
 
 MAX_THREADS = 32
@@ -35,6 +36,7 @@ class ThreadPlatform:
     """Belongs to the thread that creates it. `post` passes an event to that thread from any other."""
 
     make_array = staticmethod(make_array)
+    outbox = OUTBOX
 
     def __init__(self, post: Callable[[Callable[[Worker], None]], None]) -> None:
         self._post = post

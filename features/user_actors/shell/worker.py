@@ -27,6 +27,7 @@ from ....transport.routing.routes import Routes
 from ...calls.environment import MODULES_FILE
 from ...calls.shell.bootstrap import missing_module_hint, problems
 from ...calls.shell.output import NO_CWD, OutputTail, print_by_line
+from ...calls.shell.store import HostStore
 from ...calls.shell.unpacking import unpack_modules
 from ..api import Actor
 from ..frames import MAX_FRAME_BYTES, Assignment, Code, LaneAddress
@@ -118,6 +119,9 @@ class WorkerPlatform(ThreadPlatform):
                             stream.flush()
                 except OSError as error:
                     self.log(f"cannot flush {stream!r}: {error}")
+
+    def new_store(self) -> HostStore:
+        return HostStore(self._sandbox)
 
     def read_output(self) -> tuple[bytes, bytes]:
         return self._output.read()

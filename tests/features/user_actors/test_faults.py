@@ -290,7 +290,7 @@ def test_the_pieces_of_an_expired_call_do_not_join_the_next(large: bytes) -> Non
     ledger = cluster(agents=1).actors().spawn(Ledger)
     ledger.ask(Ledger.read).result()
 
-    assert outcome(ledger.options(timeout_s=0.01).ask(Ledger.echo, large * 200)) is NotDelivered
+    assert outcome(ledger.options(timeout_s=0.01).ask(Ledger.echo, large * 100)) is NotDelivered
     assert ledger.ask(Ledger.echo, large).result() == large
 
 
@@ -370,10 +370,10 @@ def test_a_caller_that_repeats_a_started_call_is_found(monkeypatch: pytest.Monke
 def test_a_mailbox_that_reorders_calls_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     take = turns.Mailbox.start_next
 
-    def newest_first(self: turns.Mailbox) -> Any:
+    def newest_first(self: turns.Mailbox, now_s: float) -> Any:
         for session in self.sessions.values():
             session.queue.rotate()
-        return take(self)
+        return take(self, now_s)
 
     monkeypatch.setattr(turns.Mailbox, "start_next", newest_first)
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors import callbacks
-from mesos_actor.features.calls.shell import pickling
+from mesos_actor.features.calls import values
 from mesos_actor.features.calls.shell.executor import ClusterExecutor, RemoteError, RemoteTraceback
 from mesos_actor.features.calls.shell.results import opened
 from mesos_actor.features.calls.shell.wire import VALUE
@@ -129,9 +129,9 @@ def test_a_scheduler_that_is_refused_breaks_everything_with_the_reason(served: S
 
 @pytest.mark.zmq
 def test_calls_that_cannot_be_sent_say_why(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pickling, "MAX_CALL_BYTES", 1000)
+    monkeypatch.setattr(values, "MAX_VALUE_BYTES", 1000)
     with executor(served) as pool:
-        assert isinstance(pool.submit(len, bytes(1001)).exception(10), InvalidInput)
+        assert isinstance(pool.submit(len, [bytes(1001)]).exception(10), InvalidInput)
 
 
 @pytest.mark.zmq

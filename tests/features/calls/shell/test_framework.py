@@ -14,24 +14,31 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import CancelTimer, Context, Send, SetTimer, Stop
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.features.calls.shell import framework as callable_framework
-from mesos_actor.features.calls.shell.content import CallContent, Content
+from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.framework import MAX_STARTS, CallableFramework, Cancelled, Closing, Submitted
 from mesos_actor.features.calls.shell.module_store import MAX_ATTEMPTS, RENEW_S, ModulesSent, StoredModules
+from mesos_actor.features.calls.shell.pickling import put
 from mesos_actor.features.calls.shell.reads import MAX_READS
 from mesos_actor.features.calls.shell.wire import (
     BEGUN,
-    CALLS,
     ENDED,
     FILE,
     FORGET,
-    INLINE_CALL_BYTES,
+    PARTS,
     VALUE,
     WRONG_PYTHON,
+    CallData,
     FileNote,
     LaneAddress,
-    Piece,
-    Wanted,
     begun_line,
+)
+from mesos_actor.features.calls.values import (
+    INLINE_BYTES,
+    Data,
+    Manifest,
+    Missing,
+    Parcel,
+    Read,
 )
 from mesos_actor.protocol.flow import PATIENCE_S, Flow
 from mesos_actor.protocol.ids import (
@@ -86,7 +93,7 @@ SHARE = Resources.of(cpus=1, mem=100)
 
 
 def call(data: bytes) -> CallContent:
-    return CallContent(Content([data]))
+    return CallContent(Parcel(Manifest(data)))
 
 
 class Bench:
@@ -207,7 +214,9 @@ def submit_with_modules(bench: Bench, *names: str) -> list[str]:
     """Submit a call for each archive's name. Returns the list to which each sending of an archive is added."""
     sendings: list[str] = []
     bench.framework.modules = StoredModules(lambda name, _archive: sendings.append(name))
-    bench.post(*(Submitted(number, CallContent(Content([b"call"]), name=name)) for number, name in enumerate(names)))
+    bench.post(
+        *(Submitted(number, CallContent(Parcel(Manifest(b"call")), name=name)) for number, name in enumerate(names))
+    )
     return sendings
 
 
@@ -472,20 +481,23 @@ def test_when_every_agent_has_another_python_the_calls_fail_by_name() -> None:
 
 def test_what_a_worker_asks_for_is_sent_to_its_agent() -> None:
     bench = Bench()
-    bench.post(Submitted(1, call(bytes(INLINE_CALL_BYTES + 1))))
+    bench.post(Submitted(1, CallContent(put(b"asked for" * INLINE_BYTES).parcel)))
     (task,) = bench.offer()
     assert task.executor is not None
-    wanted = msgspec.msgpack.encode(Wanted("call-1", CALLS, INLINE_CALL_BYTES - 1, INLINE_CALL_BYTES + 1))
+    manifest = msgspec.msgpack.decode(task.data, type=CallData).manifest
+    assert manifest is not None and len(task.data) < 200
+    digest = manifest.stream[1].digest
+    wanted = PARTS + msgspec.msgpack.encode(Read(digest, 1, 6, 9))
     question = FromExecutor(FRAMEWORK, AGENT, task.executor.executor_id, wanted)
 
     (answer,) = (effect for effect in bench.get(question) if isinstance(effect, Send))
 
     assert answer.to == SANDBOX
     assert isinstance(answer.message, ToExecutor)
-    piece = msgspec.msgpack.decode(answer.message.data[1:], type=Piece)
-    assert piece == Piece("call-1", CALLS, INLINE_CALL_BYTES - 1, bytes(2))
+    assert answer.message.data == PARTS + msgspec.msgpack.encode(Data(digest, 1, 6, b"for"))
     bench.update(task, TaskState.FINISHED, VALUE)
-    assert sent(bench.get(question), ToExecutor) == []
+    (late,) = sent(bench.get(question), ToExecutor)
+    assert late.data == PARTS + msgspec.msgpack.encode(Missing(digest, 1))
 
 
 def note(size: int) -> bytes:

@@ -15,15 +15,20 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.features.calls.shell import futures as call_futures
-from mesos_actor.features.calls.shell.content import CallContent, Content
+from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.futures import OPENED_APART_BYTES, CallFuture, Calls
-from mesos_actor.features.calls.shell.wire import VALUE, FileNote, LaneAddress, Part
+from mesos_actor.features.calls.shell.wire import VALUE, FileNote, LaneAddress
+from mesos_actor.features.calls.values import (
+    Manifest,
+    Parcel,
+    Part,
+)
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.runtime.logs import MemoryLog
 from tests.patience import PATIENCE_S
 
-CALL = CallContent(Content())
+CALL = CallContent(Parcel(Manifest()))
 
 
 class Idle:
@@ -92,9 +97,9 @@ def test_a_call_submitted_while_the_scheduler_ends_fails_with_its_reason(idle: I
 def test_large_calls_wait_for_room_and_one_alone_never_does(idle: Idle, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(call_futures, "MAX_PENDING_BYTES", 10)
     calls = started(idle)
-    first = calls.submit(CallContent(Content([bytes(11)])))
+    first = calls.submit(CallContent(Parcel(Manifest(bytes(11)))))
     second: list[Any] = []
-    submitter = threading.Thread(target=lambda: second.append(calls.submit(CallContent(Content([b"x"])))))
+    submitter = threading.Thread(target=lambda: second.append(calls.submit(CallContent(Parcel(Manifest(b"x"))))))
     submitter.start()
     submitter.join(0.05)
     assert not second

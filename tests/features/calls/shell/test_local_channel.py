@@ -14,16 +14,20 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors import callbacks
-from mesos_actor.features.calls.shell.content import CallContent, Content
+from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.framework import Closing
 from mesos_actor.features.calls.shell.futures import MAX_LOCAL_CALL_BYTES, Calls, LocalChannel
 from mesos_actor.features.calls.shell.state import UNREAD, Returned
 from mesos_actor.features.calls.shell.wire import ENDED, LaneAddress, channel_name, framed, read_framed
+from mesos_actor.features.calls.values import (
+    Manifest,
+    Parcel,
+)
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.runtime.logs import MemoryLog
 from tests.patience import PATIENCE_S
 
-CALL = CallContent(Content([b"call"]))
+CALL = CallContent(Parcel(Manifest(b"call")))
 
 
 class Loan:
@@ -132,8 +136,8 @@ def test_a_full_queue_of_posts_loses_neither_the_lease_nor_the_shutdown(
 
 
 def test_other_calls_are_left_to_the_scheduler(loan: Loan) -> None:
-    assert not loan.channel.send(0, CallContent(Content([bytes(MAX_LOCAL_CALL_BYTES + 1)])))
-    assert not loan.channel.send(0, CallContent(Content([b"call"]), name="other modules"))
+    assert not loan.channel.send(0, CallContent(Parcel(Manifest(bytes(MAX_LOCAL_CALL_BYTES + 1)))))
+    assert not loan.channel.send(0, CallContent(Parcel(Manifest(b"call")), name="other modules"))
     loan.process.close()
     assert not loan.channel.send(0, CALL)
 

@@ -49,7 +49,7 @@ def module(name: str, path: Path) -> types.ModuleType:
 
 def names(own: OwnModules) -> list[str]:
     content, _ = own.archive()
-    return zipfile.ZipFile(io.BytesIO(content.read(0, content.size_bytes))).namelist()
+    return zipfile.ZipFile(io.BytesIO(content)).namelist()
 
 
 def test_what_the_script_imports_from_beside_it_travels(program: Path) -> None:
@@ -86,7 +86,7 @@ def test_a_program_without_modules_of_its_own_sends_none(program: Path, monkeypa
 
     content, name = OwnModules().archive()
 
-    assert (content.size_bytes, name) == (0, "")
+    assert (len(content), name) == (0, "")
 
 
 def test_modules_past_the_bound_are_refused_by_name(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 import subprocess
 import threading
 from pathlib import Path
@@ -9,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.features.calls.shell import results
 from mesos_actor.features.calls.shell.results import RemoteTraceback, opened, raised
 from mesos_actor.features.calls.shell.wire import WorkerSettings
 
@@ -95,3 +97,18 @@ def test_the_members_of_a_group_keep_their_classes(tmp_path: Path) -> None:
 
     assert isinstance(found, ExceptionGroup)
     assert [type(member) for member in found.exceptions] == [ByKeyword, KeyError]
+
+
+@pytest.mark.parametrize("piece_bytes", [1, 7, 1_000])
+def test_buffers_return_however_a_result_is_cut(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, piece_bytes: int
+) -> None:
+    monkeypatch.setattr(results, "HUGE_BYTES", 10)
+    contents = [b"B" * 10, b"short", bytes(range(50))]
+    buffers = [pickle.PickleBuffer(bytearray(content)) for content in contents]
+    data = results.returned(buffers, tmp_path / "result", WorkerSettings((3, 11), 1))
+
+    value, error = opened([data[begin : begin + piece_bytes] for begin in range(0, len(data), piece_bytes)])
+
+    assert (value, error) == (contents, None)
+    assert not value[0].readonly

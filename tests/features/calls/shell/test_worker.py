@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 import multiprocessing
 import os
-import pickle
 import random
 import signal
 import sys
 import threading
-from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from queue import SimpleQueue
 from typing import Any, ClassVar
@@ -22,21 +20,23 @@ import pytest
 
 from mesos_actor.actors.actor import Context, Send, SetTimer, Stop
 from mesos_actor.actors.executor import ExecutorActor
+from mesos_actor.features.calls import inbox
 from mesos_actor.features.calls.lane import Request
-from mesos_actor.features.calls.shell import sharing
-from mesos_actor.features.calls.shell.content import CallContent, Content
+from mesos_actor.features.calls.shell import outbox, store
+from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.shell.eviction import sweep_values
+from mesos_actor.features.calls.shell.pickling import FunctionCache, pickled_initializer, put
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
 from mesos_actor.features.calls.shell.wire import (
-    CALLS,
     ENDED,
     FAILURE,
     FILE,
     FORGET,
+    PARTS,
     VALUE,
     WRONG_PYTHON,
     FileNote,
-    Wanted,
     WorkerSettings,
     framed,
 )
@@ -47,7 +47,14 @@ from mesos_actor.features.calls.shell.worker import (
     LaneServer,
     prepare,
 )
-from mesos_actor.protocol.flow import FIRST_WINDOW_BYTES
+from mesos_actor.features.calls.values import (
+    Answer,
+    Data,
+    Manifest,
+    Parcel,
+    Question,
+)
+from mesos_actor.protocol.environment import HOME_QUOTA_BYTES
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, Node, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.executors import (
@@ -102,7 +109,7 @@ class Worker:
         return self.ctx.effects
 
     def launch(self, name: str, *call: Any) -> list[Any]:
-        return self.give(name, CallContent(Content([cloudpickle.dumps(call)])))
+        return self.give(name, CallContent(Parcel(Manifest(cloudpickle.dumps(call)))))
 
     def give(self, name: str, content: CallContent) -> list[Any]:
         return self.get(LaunchTasks((Task(TaskId(name), Resources(), executor=INFO, data=content.data),)))
@@ -192,119 +199,225 @@ def test_a_result_past_every_bound_fails_by_name(tmp_path: Path) -> None:
     assert status.data[:1] == FAILURE and b"at most 150 bytes" in status.data
 
 
-def questions(effects: list[Any]) -> list[Wanted]:
+# -- large values -----------------------------------------------------------------------------------------------------
+
+MIB = 1 << 20
+CALLS = FunctionCache()
+
+
+class Host:
+    """Workers with one home, whose submitter is on another host."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.workers: list[Worker] = []
+
+    def start(self, **settings: Any) -> Worker:
+        sandbox = self.directory / str(len(self.workers))
+        sandbox.mkdir()
+        self.workers.append(Worker(sandbox, WorkerSettings(PYTHON, 2, **settings)))
+        return self.workers[-1]
+
+    def stored_mib(self) -> int:
+        return sum({path.lstat().st_ino: path.lstat().st_size for path in self.directory.rglob("*")}.values()) // MIB
+
+
+@pytest.fixture
+def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setattr(store, "own_boot_id", lambda: "another")
+    made = Host(tmp_path)
+    yield made
+    for worker in made.workers:
+        worker.executor.inbox.store.close()
+    assert made.stored_mib() == 0
+
+
+def questions(effects: list[Any]) -> list[Question]:
     data = [e.message.data for e in effects if isinstance(e, Send) and isinstance(e.message, FromExecutor)]
-    return [msgspec.msgpack.decode(one, type=Wanted) for one in data]
+    return [msgspec.msgpack.decode(one[1:], type=Question) for one in data]
 
 
-def answer(worker: Worker, content: CallContent, asked: list[Wanted], lose: int = 0) -> list[Wanted]:
-    """Send what was asked for, without the first `lose` pieces; returns what is asked for next."""
-    pieces = [piece for wanted in asked for piece in content.answers(wanted)]
-    effects = [e for piece in pieces[lose:] for e in worker.get(ToExecutor(FRAMEWORK, AGENT, INFO.executor_id, piece))]
-    return questions(effects)
+def deliver(worker: Worker, answer: Answer) -> list[Question]:
+    return questions(worker.get(ToExecutor(FRAMEWORK, AGENT, INFO.executor_id, PARTS + msgspec.msgpack.encode(answer))))
 
 
-def test_a_long_call_is_fetched_piece_by_piece_and_then_run(tmp_path: Path) -> None:
-    worker = Worker(tmp_path, WorkerSettings(PYTHON, 1))
-    data = os.urandom((4 << 20) + 5)
-    content = CallContent(Content([cloudpickle.dumps((hash, (data,), {}))]))
-
-    asked = questions(worker.give("t1", content))
-    assert (asked[0].what, asked[0].begin_bytes, asked[-1].end_bytes) == (CALLS, 0, FIRST_WINDOW_BYTES)
-    asked = answer(worker, content, asked, lose=1)
+def serve(worker: Worker, asked: list[Question]) -> int:
+    """Answer until the worker asks no more. Returns the MiB in messages."""
+    sent_bytes = 0
     while asked:
-        asked = answer(worker, content, asked)
-    worker.ctx.now_us += 10_000_000
+        answer = outbox.OUTBOX.answer(asked.pop(0))
+        sent_bytes += len(answer.data) if isinstance(answer, Data) else 0
+        asked += deliver(worker, answer)
+    return sent_bytes // MIB
+
+
+def asked_after(worker: Worker, wait_s: float) -> list[Question]:
+    worker.ctx.now_us += round(wait_s * 1e6)
     worker.ctx.effects = []
-    worker.driver.on_timer(worker.ctx, "user/fetch/t1")
-    asked = questions(worker.ctx.effects)
-    assert [wanted.begin_bytes for wanted in asked] == [0]
-    while asked:
-        asked = answer(worker, content, asked)
-
-    assert opened((worker.result().data,)) == (hash(data), None)
-    assert list((tmp_path / CALLS).iterdir()) == []
+    worker.driver.on_timer(worker.ctx, "user/fetch/")
+    return questions(worker.ctx.effects)
 
 
-def call_with(*values: bytes) -> CallContent:
-    """A call that returns the hash of `values`, each of which is a part."""
-    rest = pickle.dumps((hash, (values,), {}))
-    sections = []
-    for data in values:
-        before, _, rest = rest.partition(data)
-        sections += [deque([before]), deque([data])]
-    return CallContent(sharing.SharedContent([*sections, deque([rest])], needs_credential=False))
+def call_with(*values: Any) -> CallContent:
+    return CALLS.call(hash, (values,), {})
 
 
-def fetched_mib(worker: Worker, *values: bytes) -> int:
-    """Run a call with these values, and return how much the worker has asked for."""
-    content = call_with(*values)
-    fetched_bytes = 0
-    asked = questions(worker.give(os.urandom(8).hex(), content))
-    while asked:
-        fetched_bytes += sum(wanted.end_bytes - wanted.begin_bytes for wanted in asked)
-        asked = answer(worker, content, asked)
-
+def fetched_mib(worker: Worker, *values: bytes, given: Any = None) -> int:
+    """Run a call with these values, or with the handle `given` for them. Returns how much was sent."""
+    content = CALLS.call(hash, (given or values,), {})
+    sent_mib = serve(worker, questions(worker.give(os.urandom(8).hex(), content)))
     assert value(worker.result()) == hash(values)
-    return fetched_bytes >> 20
+    return sent_mib
 
 
-def test_a_worker_fetches_only_the_parts_that_it_lacks(tmp_path: Path) -> None:
-    worker = Worker(tmp_path, WorkerSettings(PYTHON, 1))
-    first, second, third = (os.urandom(size_mib << 20) for size_mib in (1, 2, 5))
-
-    assert fetched_mib(worker, first) == 1
-    assert fetched_mib(worker, second, first, third) == 7
-    assert fetched_mib(worker, third, second) == 0
-    assert fetched_mib(worker, first) == 0
-
-    worker.executor.files.parts.clear()
-    assert list((tmp_path / CALLS).iterdir()) == []
-
-
-@pytest.mark.parametrize("bound", ["MAX_SPARE_BYTES", "MAX_SPARE_FILES"])
-def test_only_parts_that_no_call_needs_are_evicted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bound: str) -> None:
-    monkeypatch.setattr(sharing, bound, 0)
-    worker = Worker(tmp_path, WorkerSettings(PYTHON, 1))
-    first, second, third = (os.urandom(1 << 20) for _ in range(3))
-
-    assert [fetched_mib(worker, data) for data in (first, second, second, third, second)] == [1, 1, 0, 1, 1]
-    assert not any(third in path.read_bytes() for path in (tmp_path / CALLS).iterdir())
-
-
-@pytest.mark.parametrize("is_killed", [False, True])
-def test_a_slot_waits_for_the_parts_that_another_fetches(tmp_path: Path, is_killed: bool) -> None:
-    worker = Worker(tmp_path, WorkerSettings(PYTHON, 2))
-    data = os.urandom(1 << 20)
+@pytest.mark.parametrize("is_near", [False, True])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_value_arrives_through_lost_repeated_and_late_answers(
+    host: Host, monkeypatch: pytest.MonkeyPatch, is_near: bool, seed: int
+) -> None:
+    if is_near:
+        monkeypatch.setattr(store, "own_boot_id", outbox.own_boot_id)
+        monkeypatch.setattr(inbox, "DIRECT_BYTES", 100_000)
+    rng = random.Random(seed)
+    worker = host.start()
+    data = rng.randbytes(MIB + 5)
     content = call_with(data)
-    asked = questions(worker.give("t1", content))
-    assert questions(worker.give("t2", content)) == []
+    answers = list(map(outbox.OUTBOX.answer, questions(worker.give("killed", content))))
+    worker.get(KillExecutorTask(TaskId("killed"), 0))
 
-    if is_killed:
-        worker.get(KillExecutorTask(TaskId("t1"), 0))
-    else:
-        while asked:
-            asked = answer(worker, content, asked)
-        assert value(worker.result()) == hash((data,))
-    worker.driver.on_timer(worker.ctx, "user/fetch/t2")
-    asked = questions(worker.ctx.effects)
-    assert bool(asked) == is_killed
-    while asked:
-        asked = answer(worker, content, asked)
+    asked = questions(worker.give("t1", content))[3:]  # the first questions are lost, and the old answers are not
+    while worker.executor.inbox.is_waiting("t1"):
+        answers += [outbox.OUTBOX.answer(question) for question in asked for _ in range(rng.choice((0, 1, 1, 2)))]
+        assert not (is_near and any(isinstance(answer, Data) for answer in answers))
+        asked = deliver(worker, answers.pop(rng.randrange(len(answers)))) if answers else asked_after(worker, 10)
 
     assert value(worker.result()) == hash((data,))
 
 
+def test_a_host_fetches_only_the_parts_that_it_lacks(host: Host) -> None:
+    first, second, third = (os.urandom(size_mib * MIB) for size_mib in (1, 2, 5))
+
+    assert fetched_mib(host.start(), first) == 1
+    assert fetched_mib(host.start(), second, first, third) == 7
+    host.workers[0].executor.inbox.store.close()
+    assert fetched_mib(host.start(), third, second, first) == 0
+    assert host.stored_mib() == 8
+
+
+@pytest.mark.parametrize("bound", ["MAX_SPARE_BYTES", "MAX_SPARE_PARTS"])
+def test_only_parts_that_no_call_needs_are_evicted(host: Host, monkeypatch: pytest.MonkeyPatch, bound: str) -> None:
+    monkeypatch.setattr(inbox, bound, 0)
+    worker = host.start()
+    first, second, third = (os.urandom(MIB) for _ in range(3))
+
+    assert [fetched_mib(worker, data) for data in (first, second, second, third, second)] == [1, 1, 0, 1, 1]
+    assert host.stored_mib() == 1
+    assert asked_after(worker, inbox.SPARE_S + 1) == []
+    assert host.stored_mib() == 0
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_value_stays_until_its_handle_or_its_program_has_gone(host: Host, is_silent: bool) -> None:
+    worker = host.start()
+    data = os.urandom(MIB)
+    handle = put((data,))
+    assert fetched_mib(worker, data, given=handle) == 1
+    for _ in range(2 * inbox.MAX_UNANSWERED_POLLS):
+        serve(worker, asked_after(worker, 3))
+    assert fetched_mib(worker, data, given=handle) == 0
+
+    if is_silent:
+        for _ in range(inbox.MAX_UNANSWERED_POLLS + 1):
+            asked_after(worker, 3)
+    else:
+        del handle
+        serve(worker, asked_after(worker, 3))
+
+    assert host.stored_mib() == 0
+
+
+@pytest.mark.parametrize("is_same_worker", [False, True])
+@pytest.mark.parametrize("fate", ["finishes", "is killed", "stalls"])
+def test_a_call_waits_for_the_parts_that_another_fetches(
+    host: Host, monkeypatch: pytest.MonkeyPatch, is_same_worker: bool, fate: str
+) -> None:
+    first = host.start()
+    second = first if is_same_worker else host.start()
+    data = os.urandom(MIB)
+    content = call_with(data)
+    asked = questions(first.give("t1", content))
+    assert questions(second.give("t2", content)) == []
+
+    if fate == "finishes":
+        serve(first, asked)
+    elif fate == "is killed":
+        first.get(KillExecutorTask(TaskId("t1"), 0))
+    else:
+        monkeypatch.setattr(store, "STALLED_S", 0)
+
+    assert serve(second, asked_after(second, 10)) == (fate != "finishes")
+    while second.executor.tasks:
+        assert value(second.result()) == hash((data,))
+
+
+def test_a_value_that_does_not_fit_fails_its_call_with_both_sizes(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(HOME_QUOTA_BYTES, str(5 * MIB))
+    (host.directory / "other").write_bytes(os.urandom(MIB + MIB // 2))
+    worker = host.start()
+
+    (status,) = told_by(worker.give("t1", call_with(bytes(4 * MIB))))
+
+    _, error = opened((status.data,))
+    assert isinstance(error, OSError) and "need 4.0 MiB" in str(error) and "has room for 3." in str(error)
+    assert [fetched_mib(worker, os.urandom(3 * MIB)) for _ in range(2)] == [3, 3]  # the first gives way
+    (host.directory / "other").unlink()
+
+
+def test_a_cache_that_others_can_read_is_not_used(host: Host) -> None:
+    cache = host.directory / "mesos-actor" / "values"
+    cache.mkdir(parents=True)
+    cache.chmod(0o755)
+
+    assert fetched_mib(host.start(), os.urandom(MIB)) == 1
+    assert list(cache.iterdir()) == []
+
+
+def test_a_sweep_deletes_only_the_values_of_dead_workers(host: Host) -> None:
+    cache = host.directory / "mesos-actor" / "values"
+    fetched_mib(host.start(), os.urandom(MIB))
+    (lock,) = cache.glob("*/*.lock")
+    fetched_mib(host.start(), os.urandom(2 * MIB))
+    assert not sweep_values(cache)
+
+    lock.unlink()  # the next file of that name is not locked, as after the worker's death
+
+    assert sweep_values(cache)
+    assert host.stored_mib() == 2
+
+
+def test_an_initializer_takes_large_values_and_handles(host: Host) -> None:
+    files = [host.directory / "plain", host.directory / "put"]
+    data = os.urandom(300_000)
+    parcel = pickled_initializer(lambda *given: list(map(Path.write_bytes, files, given)), (data, put(data[1:])))
+    assert parcel is not None
+
+    fetched_mib(host.start(initializer=parcel.manifest))
+
+    assert [file.read_bytes() for file in files] == [data, data[1:]]
+
+
 @pytest.mark.parametrize("ending", [KillExecutorTask(TaskId("t1"), 5_000), ShutdownYourself(5_000)])
-def test_a_call_that_is_ended_while_it_is_fetched_has_not_begun(tmp_path: Path, ending: Message) -> None:
-    worker = Worker(tmp_path, WorkerSettings(PYTHON, 1))
-    worker.give("t1", CallContent(Content([bytes(4 << 20)])))
+def test_a_call_that_is_ended_while_it_is_fetched_has_not_begun(host: Host, ending: Message) -> None:
+    worker = host.start()
+    worker.give("t1", call_with(bytes(4 * MIB)))
 
     (status,) = told_by(worker.get(ending))
 
     assert status.state is (TaskState.KILLED if isinstance(ending, KillExecutorTask) else TaskState.FAILED)
     assert (status.data, status.message) == (b"", "the call was ended before it began")
-    assert list((tmp_path / CALLS).iterdir()) == []
+    assert host.stored_mib() == 0
 
 
 # -- with processes ---------------------------------------------------------------------------------------------------

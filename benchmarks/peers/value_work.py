@@ -1,0 +1,139 @@
+"""Times the work of large_values.py on one system, in that system's own environment.
+
+    python value_work.py mesos-actor|ray|memory near|apart OUTPUT
+
+Writes a JSON object with the figure of each row to OUTPUT. mesos-actor's cluster is that of the environment variables.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import time
+from collections.abc import Callable
+from importlib import import_module
+from pathlib import Path
+from typing import Any, NamedTuple
+
+WORKERS = 2
+READERS = 8
+READ_MIB = 500
+CALLS = 100
+
+
+class System(NamedTuple):
+    submit: Callable[..., Any]
+    get: Callable[[Any], Any]
+    put: Callable[[Any], Any]
+    hand_on: Callable[[Any], Any]
+    """Makes the next call's argument of a call's future."""
+
+
+def make(mib: int) -> Any:
+    return import_module("numpy").arange(mib << 17, dtype=float)
+
+
+def look(array: Any, index: int) -> float:
+    return float(array[index])
+
+
+def step(array: Any) -> Any:
+    return array + 1
+
+
+def warm_up() -> int:
+    make(0)
+    time.sleep(0.2)
+    return os.getpid()
+
+
+def time_rows(system: System, rows: list[str]) -> dict[str, float]:
+    submit, get, put, hand_on = system
+    make(0)
+    while len(set(map(get, [submit(warm_up) for _ in range(2 * WORKERS)]))) < WORKERS:
+        pass
+
+    def share(value: Any, first: int) -> bool:
+        futures = [submit(look, value, index) for index in range(CALLS)]
+        return list(map(get, futures)) == list(range(first, first + CALLS))
+
+    def chain() -> bool:
+        future = submit(make, 100)
+        for _ in range(3):
+            future = submit(step, hand_on(future))
+        return bool(get(submit(look, hand_on(future), 0)) == 3)
+
+    work: dict[str, Callable[[], bool]] = {
+        "argument": lambda: get(submit(look, make(256), 7)) == 7,
+        "result": lambda: get(submit(make, 256)).sum() > 0,
+        "put": lambda: share(put(make(90)), 0),
+        "plain": lambda: share(make(90)[1:], 1),  # other bytes, which the host does not have yet
+        "chain": chain,
+    }
+    figures = {}
+    for row in rows:
+        began_s = time.perf_counter()
+        if not work[row]():
+            sys.exit(f"{row}: the result is wrong")
+        figures[row] = time.perf_counter() - began_s
+    return figures
+
+
+def time_ours() -> dict[str, float]:
+    from mesos_actor import ClusterExecutor
+
+    with ClusterExecutor(WORKERS, mem_mb=3_000) as pool:
+        system = System(pool.submit, lambda future: future.result(), pool.put, lambda future: future.result())
+        return time_rows(system, ["argument", "result", "put", "plain", "chain"])
+
+
+def time_ray(is_apart: bool) -> dict[str, float]:
+    os.environ |= {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}  # loopback only
+    os.environ["RAY_AUTH_MODE"] = "disabled"
+    ray = import_module("ray")
+    cluster = import_module("ray.cluster_utils").Cluster()
+    for cpus in (0, WORKERS) if is_apart else (WORKERS,):
+        cluster.add_node(num_cpus=cpus, object_store_memory=1_500 << 20, include_dashboard=False)
+
+    remote = {function: ray.remote(function) for function in (make, look, step, warm_up)}
+    with ray.init(cluster.address):
+        system = System(lambda function, *args: remote[function].remote(*args), ray.get, ray.put, lambda ref: ref)
+        return time_rows(system, ["argument", "result", "put", "chain"])
+
+
+def meet(directory: Path) -> None:
+    directory.mkdir(parents=True, exist_ok=True)
+    (directory / str(os.getpid())).touch()
+    while len(list(directory.iterdir())) < READERS:
+        time.sleep(0.05)
+
+
+def read_together(array: Any, directory: Path) -> float:
+    """Return the MiB of this process and its worker while all readers have the array. Shared pages count in part."""
+    array.sum()
+    meet(directory / "read")
+    rollups = [Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in (os.getpid(), os.getppid())]
+    meet(directory / "measured")
+    return sum(int(rollup.partition("\nPss:")[2].split()[0]) for rollup in rollups) / 1_024
+
+
+def measure_memory() -> dict[str, float]:
+    from mesos_actor import ClusterExecutor
+
+    with ClusterExecutor(READERS, cpus=0.25, mem_mb=1_000) as pool:
+        idle_mib, busy_mib = (
+            sum(pool.map(read_together, [make(mib)] * READERS, [Path.cwd() / str(mib)] * READERS))
+            for mib in (0, READ_MIB)
+        )
+    return {"memory": (busy_mib - idle_mib) / READ_MIB}
+
+
+if __name__ == "__main__":
+    _, who, where, output = sys.argv
+    parts: dict[str, Callable[[], dict[str, float]]] = {
+        "mesos-actor": time_ours,
+        "memory": measure_memory,
+        "ray": lambda: time_ray(where == "apart"),
+    }
+    Path(output).write_text(json.dumps(parts[who]()))

@@ -1,0 +1,358 @@
+"""Brings the parts of large values (values.py) to a worker, and decides how long they stay. Pure. The rules:
+
+1. A part that the host has already is not fetched. Neither is a part that another worker of the host is fetching.
+2. A sender is first asked to write into the part's file. If it cannot, its parts come in messages, under `Flow`.
+3. A part stays while a call needs it.
+4. After that, a handle's part stays until its sender has released it or falls silent. Any other part is **spare**, and
+   stays for SPARE_S, in case the next call has the same value.
+5. Parts that no call needs give way to a value that would not fit otherwise. They can be fetched again.
+
+Questions and answers may be lost, repeated or reordered.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Hashable
+from itertools import islice
+from typing import Any, Protocol
+
+import msgspec
+
+from ...protocol.flow import PATIENCE_S, Download, Flow
+from .values import (
+    DIRECT_BYTES,
+    MAX_PARTS,
+    Answer,
+    Data,
+    Manifest,
+    Missing,
+    Part,
+    Place,
+    Poll,
+    Question,
+    Read,
+    Released,
+    Written,
+    size_of,
+)
+
+MAX_TRANSFERS = 32
+"""Limit on the parts that are fetched from one sender at a time."""
+LOOK_AGAIN_S = 0.02
+"""The interval of the looks for a part that another worker fetches."""
+POLL_S = 2.0
+MAX_UNANSWERED_POLLS = 30
+SPARE_S = 30.0
+MAX_SPARE_BYTES = 128 << 20
+MAX_SPARE_PARTS = 4_096
+"""Spare parts beyond these limits go before the next fetch. So a value of any size stays from one call to the next."""
+
+
+class Store(Protocol):
+    """One worker's view of the parts on its host. All methods but `release` and `close` may raise OSError."""
+
+    def hold(self, part: Part) -> bool:
+        """Keep a part until `release`. Returns False if the host lacks the part."""
+        ...
+
+    def claim(self, part: Part) -> bool:
+        """Begin a part, which `write` fills and `finish` holds. Returns False if another worker is fetching it."""
+        ...
+
+    def write(self, part: Part, offset_bytes: int, data: bytes) -> None: ...
+    def finish(self, part: Part) -> None: ...
+
+    def release(self, part: Part) -> None:
+        """Give up a held or claimed part. The part leaves the host with its last holder."""
+
+    def room_bytes(self, parts: list[Part]) -> int:
+        """Return the room for `parts`, including what other workers have taken for them already."""
+        ...
+
+    def place(self) -> Place | None:
+        """Return where a sender on this host can fill the claimed parts."""
+
+    def describe(self) -> str:
+        """Return the store's location, for the user."""
+        ...
+
+    def map(self, part: Part) -> memoryview:
+        """Return a held part's bytes. Nobody else sees changes to them, and they outlast `release`."""
+        ...
+
+    def unpickle(self, manifest: Manifest) -> Any:
+        """Return a pickled value whose parts are held. Raises whatever the pickle raises."""
+
+    def close(self) -> None:
+        """Release all parts."""
+
+
+class _Transfer(msgspec.Struct, eq=False):
+    part: Part
+    number: int
+    written_bytes: int = 0
+    #: None while the sender is asked to write, which is repeated at `repeat_s`.
+    download: Download | None = None
+    repeat_s: float = -math.inf
+
+
+class Source:
+    """A sender, as one inbox knows it. `ask` sends it a question."""
+
+    def __init__(self, ask: Callable[[Question], None]) -> None:
+        self.ask = ask
+        self.flow = Flow()
+        self.can_write = True
+        self.transfers: dict[bytes, _Transfer] = {}
+        self.unanswered_polls = 0
+
+    def has_room(self) -> bool:
+        """Whether another transfer may begin."""
+        if len(self.transfers) >= MAX_TRANSFERS:
+            return False
+        if self.can_write:
+            return size_of(transfer.part for transfer in self.transfers.values()) < DIRECT_BYTES
+        return self.flow.has_room(self.flow.open_bytes)
+
+
+class _Need(msgspec.Struct, eq=False):
+    """The parts of one call."""
+
+    source: Source
+    manifest: Manifest
+    missing: dict[Part, None]
+    on_ready: Callable[[str], None]
+    error: str = ""
+
+
+class _Held(msgspec.Struct):
+    used_s: float
+    #: The sender that has a handle with this part.
+    owner: Source | None = None
+
+
+class Inbox:
+    """The parts of one worker. Call `advance` after `want` and `on_answer`, and at `due_s`."""
+
+    def __init__(self, store: Store) -> None:
+        self.store = store
+        self.due_s = math.inf
+        self._needs: dict[Hashable, _Need] = {}
+        #: The needs whose `on_ready` was not called yet.
+        self._waiting: dict[Hashable, _Need] = {}
+        self._held: dict[Part, _Held] = {}
+        self._poll_s = math.inf
+        self._transfers_begun = 0
+
+    def want(
+        self, key: Hashable, source: Source, manifest: Manifest, on_ready: Callable[[str], None], now_s: float
+    ) -> None:
+        """Fetch a call's parts, and keep them until `release(key)`. `advance` calls `on_ready` once: with "", or with
+        the reason why the parts cannot come."""
+        need = self._needs[key] = self._waiting[key] = _Need(source, manifest, {}, on_ready)
+        self._poll_s = min(self._poll_s, now_s + POLL_S)
+        self.due_s = now_s
+        try:
+            need.missing = {part: None for part in manifest.parts if not self._hold(part, now_s)}
+            if need.missing:
+                self._make_room(need)
+        except OSError as error:
+            need.error = self._describe_failure(need, error)
+
+    def is_waiting(self, key: Hashable) -> bool:
+        """Whether a call's `on_ready` is still to come."""
+        return key in self._waiting
+
+    def release(self, key: Hashable, now_s: float) -> None:
+        """Note that a call needs its parts no more."""
+        need = self._needs.pop(key, None)
+        if need is None:
+            return
+
+        of_handles = set(need.manifest.of_handles)
+        for part in need.manifest.parts:
+            if held := self._held.get(part):
+                held.used_s = now_s
+                held.owner = need.source if part in of_handles else held.owner
+
+        self._waiting.pop(key, None)
+        self._cancel_unwanted(need.source)
+
+    def forget(self, source: Source, now_s: float) -> None:
+        """Release the calls and handles of a sender that has left."""
+        for key in [key for key, need in self._needs.items() if need.source is source]:
+            self.release(key, now_s)
+        self._evict([part for part, held in self._unneeded().items() if held.owner is source])
+
+    def on_answer(self, source: Source, answer: Answer, now_s: float) -> None:
+        """Handle an answer of `source`."""
+        source.unanswered_polls = 0
+        self.due_s = now_s
+        if isinstance(answer, Released):
+            digests = set(answer.digests)
+            owned = [part for part, held in self._unneeded().items() if held.owner is source]
+            self._evict([part for part in owned if part.digest in digests])
+        elif (transfer := source.transfers.get(answer.digest)) and transfer.number == answer.transfer:
+            try:
+                self._apply(source, transfer, answer, now_s)
+            except OSError as error:
+                self._cancel(source, transfer)
+                for need in self._waiting_for(source, transfer.part):
+                    need.error = self._describe_failure(need, error)
+
+    def advance(self, now_s: float) -> None:
+        """Send the questions that are due, report the calls that are ready, and set `due_s`."""
+        if now_s >= self._poll_s:
+            self._review_unneeded(now_s)
+            self._poll_s = now_s + POLL_S if self._held or self._needs else math.inf
+        self.due_s = self._poll_s
+
+        for key, need in list(self._waiting.items()):
+            try:
+                if not need.error:
+                    self._fetch(need, now_s)
+            except OSError as error:
+                need.error = self._describe_failure(need, error)
+
+            if need.error:
+                self.release(key, now_s)
+            if need.error or not need.missing:
+                self._waiting.pop(key, None)
+                need.on_ready(need.error)
+
+    # -- transfers ----------------------------------------------------------------------------------------------------
+
+    def _hold(self, part: Part, now_s: float) -> bool:
+        if part not in self._held and self.store.hold(part):
+            self._held[part] = _Held(now_s)
+        return part in self._held
+
+    def _fetch(self, need: _Need, now_s: float) -> None:
+        source = need.source
+        for transfer in source.transfers.values():
+            self._ask(source, transfer, now_s)
+
+        for part in list(islice(need.missing, 2 * MAX_TRANSFERS)):
+            if part.digest in source.transfers:
+                continue
+            if self._hold(part, now_s):
+                del need.missing[part]
+            elif not source.has_room():
+                break
+            elif self.store.claim(part):
+                self._transfers_begun += 1
+                transfer = source.transfers[part.digest] = _Transfer(part, self._transfers_begun)
+                self._ask(source, transfer, now_s)
+
+        if need.missing and not source.transfers:
+            self.due_s = min(self.due_s, now_s + LOOK_AGAIN_S)
+
+    def _ask(self, source: Source, transfer: _Transfer, now_s: float) -> None:
+        part = transfer.part
+        place = self.store.place() if source.can_write else None
+        if place is not None:
+            if now_s >= transfer.repeat_s:
+                transfer.repeat_s = now_s + PATIENCE_S
+                end_bytes = min(part.size_bytes, transfer.written_bytes + DIRECT_BYTES)
+                source.ask(Read(part.digest, transfer.number, transfer.written_bytes, end_bytes, place))
+            self.due_s = min(self.due_s, transfer.repeat_s)
+            return
+
+        source.can_write = False
+        transfer.download = transfer.download or Download(source.flow, transfer.written_bytes, part.size_bytes)
+        for piece in transfer.download.next_requests(now_s):
+            source.ask(Read(part.digest, transfer.number, piece.start, piece.stop))
+        self.due_s = min(self.due_s, now_s + transfer.download.wait_s(now_s))
+
+    def _apply(self, source: Source, transfer: _Transfer, answer: Data | Written | Missing, now_s: float) -> None:
+        part = transfer.part
+        download = transfer.download
+        if isinstance(answer, Missing):
+            for need in self._waiting_for(source, part):
+                need.error = "the sender no longer has the call's large values"
+        elif isinstance(answer, Written):
+            if not answer.end_bytes:
+                source.can_write = False
+            elif download is None and answer.end_bytes == min(part.size_bytes, transfer.written_bytes + DIRECT_BYTES):
+                transfer.written_bytes = answer.end_bytes
+                transfer.repeat_s = now_s
+        elif download and len(answer.data) == download.sizes_bytes.get(answer.begin_bytes, len(answer.data)):
+            for piece in download.add(answer.begin_bytes, answer.data, now_s):
+                self.store.write(part, transfer.written_bytes, piece)
+                transfer.written_bytes += len(piece)
+
+        if transfer.written_bytes == part.size_bytes:
+            self.store.finish(part)
+            del source.transfers[part.digest]
+            self._held[part] = _Held(now_s)
+
+    def _waiting_for(self, source: Source, part: Part) -> list[_Need]:
+        return [need for need in self._waiting.values() if need.source is source and part in need.missing]
+
+    def _cancel_unwanted(self, source: Source) -> None:
+        for transfer in list(source.transfers.values()):
+            if not self._waiting_for(source, transfer.part):
+                self._cancel(source, transfer)
+
+    def _cancel(self, source: Source, transfer: _Transfer) -> None:
+        del source.transfers[transfer.part.digest]
+        if transfer.download is not None:
+            transfer.download.close()
+        self.store.release(transfer.part)
+
+    # -- room ---------------------------------------------------------------------------------------------------------
+
+    def _unneeded(self) -> dict[Part, _Held]:
+        needed = {part for need in self._needs.values() for part in need.manifest.parts}
+        return {part: held for part, held in self._held.items() if part not in needed}
+
+    def _evict(self, parts: list[Part]) -> None:
+        for part in parts:
+            del self._held[part]
+            self.store.release(part)
+
+    def _make_room(self, need: _Need) -> None:
+        spare = [part for part, held in self._unneeded().items() if held.owner is None]
+        spare.sort(key=lambda part: self._held[part].used_s)
+        spare_bytes = 0
+        for count, part in enumerate(reversed(spare), 1):
+            spare_bytes += part.size_bytes
+            if spare_bytes > MAX_SPARE_BYTES or count > MAX_SPARE_PARTS:
+                self._evict([part])
+
+        missing = list(need.missing)
+        if size_of(missing) <= self.store.room_bytes(missing):
+            return
+        self._evict(list(self._unneeded()))
+        room_bytes = self.store.room_bytes(missing)
+        if size_of(missing) > room_bytes:
+            need.error = (
+                f"the call's large values need {_mib(size_of(missing))}, and {self.store.describe()} has room for "
+                f"{_mib(room_bytes)}; send less at once, drop handles that you no longer need, or free space there"
+            )
+
+    def _describe_failure(self, need: _Need, error: OSError) -> str:
+        size = _mib(size_of(need.manifest.parts))
+        return f"the call's large values of {size} cannot be written to {self.store.describe()}: {error}"
+
+    def _review_unneeded(self, now_s: float) -> None:
+        by_owner: dict[Source, list[Part]] = {}
+        for part, held in self._unneeded().items():
+            if held.owner is not None:
+                by_owner.setdefault(held.owner, []).append(part)
+            elif now_s - held.used_s >= SPARE_S:
+                self._evict([part])
+
+        for owner, parts in by_owner.items():
+            owner.unanswered_polls += 1
+            if owner.unanswered_polls > MAX_UNANSWERED_POLLS:
+                owner.unanswered_polls = 0
+                self._evict(parts)
+                continue
+            for first in range(0, len(parts), MAX_PARTS):
+                owner.ask(Poll(tuple(part.digest for part in parts[first : first + MAX_PARTS])))
+
+
+def _mib(size_bytes: int) -> str:
+    return f"{size_bytes / (1 << 20):.1f} MiB"

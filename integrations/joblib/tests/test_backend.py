@@ -145,16 +145,16 @@ def test_a_late_call_that_cannot_be_pickled_raises() -> None:
         Parallel()(delayed(id)(threading.Lock() if i == 50 else i) for i in range(60))
 
 
-def test_a_shared_array_is_cached_and_no_call_sees_the_writes_of_another() -> None:
+def test_a_shared_array_is_mapped_and_no_call_sees_the_writes_of_another() -> None:
     def spoil(array: Any) -> tuple[float, int]:
         total = float(array.sum())
         array[:] = 0
-        return total, len(sys.modules["mesos_actor_joblib.batches"]._cache)
+        return total, Path("/proc/self/maps").read_text().count("/worker-")
 
     columns = np.ones((1000, 101))[:, :100]
-    totals, cached = zip(*Parallel(batch_size=1)(delayed(spoil)(columns) for _ in range(30)), strict=True)
+    totals, mapped = zip(*Parallel(batch_size=1)(delayed(spoil)(columns) for _ in range(30)), strict=True)
 
-    assert set(totals) == {100_000} and max(cached) >= 1
+    assert set(totals) == {100_000} and min(mapped) >= 1
 
 
 def test_a_timeout_raises() -> None:

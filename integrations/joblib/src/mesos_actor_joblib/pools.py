@@ -12,10 +12,7 @@ from functools import partial
 from typing import Any
 
 from mesos_actor import ClusterExecutor
-from mesos_actor_joblib.batches import Batch, Missing, PackedBatch, run_batch
-
-CACHE_SHARE = 0.25
-"""The part of a worker's memory that may hold cached arrays."""
+from mesos_actor_joblib.batches import Batch, run_batch
 
 Results = Future[list[Any]]
 
@@ -26,7 +23,6 @@ class Pool:
     def __init__(self, options: Mapping[str, Any], threads: int) -> None:
         self.options, self.threads = options, threads
         self._executor = ClusterExecutor(**options)
-        self._cache_bytes = int(options["mem_mb"] * CACHE_SHARE * 2**20)
         self._just_reused = False
         # A callback takes the lock of its `Parallel` and advances the user's generator. In the executor's thread, that
         # would stall the links to the master and the workers.
@@ -54,36 +50,31 @@ class Pool:
         results = Results()
         results.add_done_callback(callback)
         try:
-            self._send(PackedBatch(batch, self._cache_bytes), results)
+            self._send(batch, results)
         except Exception as error:  # noqa: BLE001 - joblib raises it from the future
             results.set_exception(error)
         return results
 
-    def _send(self, batch: PackedBatch, results: Results) -> None:
-        call = partial(run_batch, batch.request, self.threads, self._cache_bytes)
+    def _send(self, batch: Batch, results: Results) -> None:
         just_reused, self._just_reused = self._just_reused, False
         try:
-            future = self._executor.submit(call)
+            future = self._executor.submit(run_batch, batch, self.threads)
         except BrokenExecutor:
             if not just_reused:
                 raise
             self._executor = ClusterExecutor(**self.options)  # its framework was removed between two calls
-            future = self._executor.submit(call)
-        future.add_done_callback(partial(self._on_done, batch, results))
+            future = self._executor.submit(run_batch, batch, self.threads)
+        future.add_done_callback(partial(self._on_done, results))
 
-    def _on_done(self, batch: PackedBatch, results: Results, done: Future[list[Any] | Missing]) -> None:
+    def _on_done(self, results: Results, done: Results) -> None:
         try:
-            self._callbacks.submit(self._on_answer, batch, results, done)
+            self._callbacks.submit(self._on_answer, results, done)
         except RuntimeError:  # the interpreter is exiting, as after Ctrl-C, and has ended the thread
-            self._on_answer(batch, results, done)
+            self._on_answer(results, done)
 
-    def _on_answer(self, batch: PackedBatch, results: Results, done: Future[list[Any] | Missing]) -> None:
+    def _on_answer(self, results: Results, done: Results) -> None:
         try:
             answer = done.result()
-            if isinstance(answer, Missing):
-                batch.attach(answer)
-                self._send(batch, results)
-                return
         except BaseException as error:  # noqa: BLE001 - a call may raise anything, and joblib raises it from the future
             results.set_exception(error)
         else:

@@ -345,6 +345,9 @@ Start = Callable[[Path, int, WorkerSettings, Path | None], CallProcess]
 class CallableExecutor(Executor):
     """Works in `sandbox`, the directory where its agent has started it."""
 
+    slow_callback_s = 5.0
+    """One callback may delete a GiB of large values, or measure the home. The user could not act on a warning."""
+
     def __init__(self, sandbox: Path, start: Start = CallProcess) -> None:
         self.lane: LaneServer | None = None
         self.sandbox = sandbox

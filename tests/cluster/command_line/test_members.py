@@ -19,6 +19,7 @@ def problem_kinds(cluster: Cluster) -> list[str]:
 def check_homes(cluster: Cluster, alice: dict[str, str], bob: dict[str, str]) -> None:
     home = cluster.cli("run", "--shell", "--", "echo mine >~/notes && echo ~", env=alice).out.strip()
     assert cluster.cli("run", "--shell", "--", "cat ~/notes", env=alice).out == "mine\n"
+    assert int(cluster.cli("run", "--", "printenv", "MESOS_ACTOR_HOME_QUOTA_BYTES", env=alice).out) > 0
 
     looked = cluster.cli("run", "--shell", "--", f"ls ~/..; cat {home}/notes", env=bob)
     assert looked.out.split() == [Path(home).name.replace("alice", "bob")]

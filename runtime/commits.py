@@ -19,7 +19,7 @@ from __future__ import annotations
 import time
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 
 from msgspec import Struct
 
@@ -37,8 +37,12 @@ ROOM_RETRY_S = 0.2
 LINGER_S = 0.01
 """The longest delay of a commit that no Send waits for."""
 QUICK_SYNC_S = 0.002
-"""If the last sync was quicker and no message is queued, the loop syncs without the thread. On an idle host, waking the
-thread and the loop again added 0.3 ms to each commit (benchmarks/cluster/latency.py)."""
+"""If the last sync was quicker and no message is queued, the loop waits for the thread, which is faster than being
+woken again (benchmarks/cluster/latency.py)."""
+FEW_WRITES = 8
+"""So few are left to the thread altogether, because on a frozen file system even BEGIN hangs."""
+QUICK_WAIT_S = 0.05
+"""The bound of that wait. The loop must go on, to report a disk that hangs."""
 
 
 class CommitGroup(Struct, eq=False):
@@ -122,14 +126,20 @@ class CommittingLoop(MessageLoop):
     def _begin(self) -> None:
         self._syncing = self._open
         self._open = CommitGroup()
-        if self._thread is None or self._stopping or (self._last_sync_s < QUICK_SYNC_S and not self._inbox):
+        if self._thread is None or self._stopping:
             self._complete()
             return
         assert isinstance(self._store, SqliteStore)
+        is_idle = self._last_sync_s < QUICK_SYNC_S and not self._inbox
         transaction = self._store.stage()
+        if len(transaction.writes) > FEW_WRITES:
+            transaction.begin()
         future = self._thread.submit(self._timed, transaction.sync)
         self._sync = transaction, future
-        future.add_done_callback(lambda _: self._schedule_threadsafe())
+        if is_idle and wait([future], QUICK_WAIT_S).done:
+            self._complete()
+        else:
+            future.add_done_callback(lambda _: self._schedule_threadsafe())
 
     def _timed(self, sync: Callable[[], None]) -> None:
         started_s = time.monotonic()

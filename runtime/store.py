@@ -376,16 +376,24 @@ class Transaction:
         self._database = database
         self.writes = writes
         self.error: sqlite3.Error | None = None
-        kept = [(actor, key, data) for (actor, key), data in writes.items() if data is not None]
-        gone = [where for where, data in writes.items() if data is None]
+        self._seals = seals
+        self._has_begun = False
+
+    def begin(self) -> None:
+        """Make the writes in SQLite's cache. Otherwise `sync` does, whose thread must then win the GIL for each row."""
+        self._has_begun = True
+        kept = [(actor, key, data) for (actor, key), data in self.writes.items() if data is not None]
+        gone = [where for where, data in self.writes.items() if data is None]
         try:
-            database.execute("BEGIN IMMEDIATE")
-            self.written = seals.write(database, kept, gone)
+            self._database.execute("BEGIN IMMEDIATE")
+            self.written = self._seals.write(self._database, kept, gone)
         except sqlite3.Error as error:
             self.error = error
 
     def sync(self) -> None:
         """Write the transaction and wait until it is durable. Any thread may call this; it releases the GIL."""
+        if not self._has_begun:
+            self.begin()
         if self.error is None:
             try:
                 self._database.execute("COMMIT")
@@ -446,7 +454,7 @@ class SqliteStore:
             self.settle(transaction)
 
     def stage(self) -> Transaction:
-        """Begin a commit of all applied writes, in SQLite's cache. Until `settle`, only `apply` may be called. Raises
+        """Return the transaction of all applied writes. Until `settle`, only `apply` may be called. Raises
         StorageError if an earlier commit failed."""
         if self._failed:
             raise StorageError(self._failed)

@@ -364,7 +364,7 @@ def _unreachable(view: View, superseded: Container[AgentId], unlisted: Container
             severity="warning",
             title=_subject(names, "is unreachable", "are unreachable"),
             text=_listed(names) + "Jobs may now run this host's tasks elsewhere.",
-            remedy=f"Start the agent again. If the host will never return, mark it gone.{warning}",
+            remedy=f"Check the host, its disk and its agent. If the host will never return, mark it gone.{warning}",
             command=command("volume", "list") if has_volumes else command("gone", lost[0].agent_id),
             since_us=min(agent.since_us for agent in lost),
             count=len(lost),

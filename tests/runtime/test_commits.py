@@ -157,14 +157,18 @@ def test_sends_follow_their_records_in_order_on_a_disk_that_stalls_and_fills(ben
     asyncio.run(scenario())
 
 
-def test_the_thread_is_used_only_after_a_slow_sync(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_idle_loop_outlasts_a_disk_that_hangs_after_quick_syncs(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def scenario() -> None:
+        monkeypatch.setattr(commits, "QUICK_SYNC_S", 1e9)
         async with bench.running():
+            await bench.do("a", "persist send")
+            await bench.do("b", "send")
+            assert bench.sent == {"a": [], "b": [2]}
             bench.gate.set()
-            for quick_s in (1e9, 1e-9, 1e9):
-                monkeypatch.setattr(commits, "QUICK_SYNC_S", quick_s)
-                await bench.until_sent(await bench.do("a", "persist send"))
-        assert [thread is threading.current_thread() for thread in bench.threads] == [True, False, True]
+            await bench.until_sent(2)
+        assert threading.current_thread() not in bench.threads
 
     asyncio.run(scenario())
 

@@ -32,9 +32,10 @@ from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, D
 from ..specs.jobs import BatchSpec
 from .attempts import AttemptEnd, InstanceRecord, after_end
 from .group import TRIAL_INSTANCES, Group
+from .leftovers import read_leftovers
 from .observer import Observer
 from .pending import PendingQueues
-from .records import END, Instance, Records, read_leftovers
+from .records import END, Instance, Records
 
 OVER = frozenset({"done", "failed", "skipped", "cancelled"})
 """States of an instance that is not run again."""

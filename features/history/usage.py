@@ -17,7 +17,7 @@ from ...protocol.messages.values import Command, FrameworkInfo, Status
 from ...protocol.priorities import priority_of
 from ...protocol.task_state import TaskState
 from ...protocol.variables import ESCAPE
-from ..jobs.batch.requeues import REQUEUE_LABEL, is_unfinished
+from ..jobs.batch.attempts import REQUEUE_LABEL, is_unfinished
 from ..jobs.specs.placeholders import ITEM
 
 MAX_MESSAGE_CHARS = 200

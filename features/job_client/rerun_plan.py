@@ -17,7 +17,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import id_number
 from ...protocol.resources.ranges import canonical
 from ..jobs.batch.group import Group
-from ..jobs.batch.leftovers import Leftover
+from ..jobs.batch.records import Leftover
 from ..jobs.batch.state import BatchState
 from ..jobs.specs.dependencies import FINISHED, SAME_INDEX
 from ..jobs.specs.fields import index_texts, nearest, parse_indexes

@@ -16,7 +16,7 @@ from ....protocol.errors import InvalidInput, MesosActorError
 from ....protocol.ids import id_error, id_number
 from ....runtime.connection import Connection, new_id
 from ....runtime.progress import tell
-from ...jobs.batch.leftovers import LEFTOVERS, Leftover
+from ...jobs.batch.records import LEFTOVERS, Leftover
 from ...jobs.batch.scheduler import Batch
 from ...jobs.hosting.submission import Submission
 from ...jobs.specs.dependencies import SAME_INDEX, parse_dependency

@@ -20,7 +20,6 @@ from ....protocol.task_state import Reason, TaskState
 from ....protocol.validation.hosts import MAX_CUT_OFFS
 from ....protocol.validation.network import taken_port
 from ..lost_hosts import FORGIVE_US, LostHosts, after_running, are_too_many, give_up_text, is_host_lost, with_host
-from .requeues import is_unfinished
 
 if TYPE_CHECKING:  # reading records needs no specs
     from ..specs.jobs import TaskSpec
@@ -32,6 +31,10 @@ LOST = frozenset(
 REFUSED = "error: "
 """Begins the description of a task that has ended as ERROR."""
 MAX_REFUSAL_CHARS = 200
+REQUEUE_STATUS = 75
+"""EX_TEMPFAIL: the exit status with which a program asks to run again."""
+REQUEUE_LABEL = "mesos-actor/may-requeue"
+"""A task has this label while its instance has requeues left."""
 MAX_LOSSES = 50
 """Limit on consecutive losses of one instance; more fail the batch. Retrying does not fix such a problem, and a batch
 that never ends would hide it."""
@@ -86,6 +89,11 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
     lost_hosts: LostHosts = ()
     running_since_us: int = 0
     """While there are lost hosts: since when this attempt has run without forgiving one."""
+
+
+def is_unfinished(reason: str, exit_status: int | None) -> bool:
+    """Whether a task has reached its time limit, or has asked to run again."""
+    return reason == Reason.MAX_COMPLETION_TIME_REACHED or exit_status == REQUEUE_STATUS
 
 
 def counts_as_loss(status: Status) -> bool:

@@ -32,10 +32,9 @@ from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, D
 from ..specs.jobs import BatchSpec
 from .attempts import AttemptEnd, InstanceRecord, after_end
 from .group import TRIAL_INSTANCES, Group
-from .leftovers import read_leftovers
 from .observer import Observer
 from .pending import PendingQueues
-from .records import END, Instance, Records
+from .records import END, Instance, Records, read_leftovers
 
 OVER = frozenset({"done", "failed", "skipped", "cancelled"})
 """States of an instance that is not run again."""

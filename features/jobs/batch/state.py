@@ -39,6 +39,7 @@ from ..specs.sidecars import launches
 from ..summary import instance_of
 from .attempts import (
     REFUSED,
+    REQUEUE_LABEL,
     AttemptEnd,
     InstanceRecord,
     after_end,
@@ -54,7 +55,6 @@ from .order import FAILURE, OVER, STOPPED, BatchOrder
 from .output_names import output_files, result_pattern
 from .pending import PendingQueue
 from .records import END, Instance
-from .requeues import REQUEUE_LABEL
 
 _STILL_AWAY = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.GONE_BY_OPERATOR})
 """States of a task whose agent has not returned."""

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from ....actors.framework_parts.driver import USER_KEY
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.jobs import Job
-from ..batch.leftovers import LEFTOVERS
+from ..batch.records import LEFTOVERS
 from ..specs.former_defaults import NEW_DEFAULTS
 from .log import JobLog, chunks_of
 from .submission import Submission

@@ -11,8 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from ..batch.attempts import InstanceRecord
-from ..batch.leftovers import read_leftovers
-from ..batch.records import Records
+from ..batch.records import Records, read_leftovers
 from ..batch.state import BatchState
 from ..specs.dependencies import FAILED, SKIPPED, verdict
 from ..specs.jobs import BatchSpec, TaskSpec

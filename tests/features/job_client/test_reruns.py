@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from mesos_actor.features.job_client.shell import jobs, reruns
-from mesos_actor.features.jobs.batch.leftovers import LEFTOVERS
+from mesos_actor.features.jobs.batch.records import LEFTOVERS
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.report.instances import BatchLog, newest_instances

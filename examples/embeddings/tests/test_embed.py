@@ -24,8 +24,8 @@ def start(host: Host, *options: str) -> None:
 
 def set_up(master: Host, agents: list[Host], laptop: Host) -> None:
     master.cli("init")
-    start(master, "--as", "master", "--masters", f"{master.ip}:5050")
     masters = ("--masters", f"{master.ip}:5050")
+    start(master, "--as", "master", "--initialize", *masters)
     for agent in agents:
         agent.run(*shlex.split(master.cli("invite", "agent", *masters)), "--no-start", "--work-dir", "work")
         start(agent, "--as", "agent", "--isolation", "process", "--resources", "cpus:2;mem:4GiB")

@@ -102,6 +102,9 @@ class SlurmState(BatchState):
         return []
 
     def must_wait(self) -> bool:
+        if not any(group.remaining for group in self.groups.values()):
+            return False  # each task was cancelled by itself, so `squeue` and `scancel` no longer see the job
+
         reason = self.dependency_reason()
         if reason == NEVER and self.request.ends_if_never:
             self.abandon(f"{CANCELLED}: its dependency can never be met")

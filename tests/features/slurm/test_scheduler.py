@@ -68,6 +68,18 @@ def test_a_dependency_that_cannot_be_met_keeps_the_job_and_its_dependents_waitin
     assert [listed(sim)[name] for name in "23"] == ["CANCELLED 0:0", "COMPLETED 0:0"]
 
 
+@pytest.mark.parametrize("line", ["-a 1-2", "-a 1-2 -N 2", "-a 1-2%1 -N 2 --hold"])
+@pytest.mark.parametrize("awaited", [FOREVER, Run(exit_status=1)], ids=["runs", "has failed"])
+def test_a_waiting_array_ends_with_the_cancellation_of_its_last_task(line: str, awaited: Run) -> None:
+    sim = slurm_cluster(lambda _: awaited)
+    array = sbatch(sim, line, ("afterok", sbatch(sim, "")))
+    sim.run(3)
+    for index in "12":
+        instruct(sim, array, "cancel", array=index)
+
+    assert outcome(sim, array).startswith("cancelled")
+
+
 def test_a_requeued_job_keeps_its_id_and_counts_its_restarts() -> None:
     seen: list[tuple[int, int]] = []
     sim = slurm_cluster(lambda job: seen.append((job.job_id, job.restarts)) or FOREVER)  # type: ignore[func-returns-value]

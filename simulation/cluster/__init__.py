@@ -11,7 +11,7 @@ Read in this order; no module imports one listed below it:
     cluster.py                                            SimCluster: all of them together
 
 `fault_builder.py` is `SimCluster.faults`: the API with which tests add faults. `sample_frameworks.py` has the
-frameworks that workloads start.
+frameworks that workloads start, and `interfaces/` their users of Slurm's commands, cron jobs, calls and Mesos' API.
 
 May import: `simulation/world`, `simulation/linearizability.py`, and what these may.
 """

@@ -26,6 +26,7 @@ from . import workload
 from .agents import SimAgent
 from .clients import RegistryUser
 from .frameworks import SimFramework
+from .interfaces.user import InterfaceUser
 from .intruder import Intruder
 from .masters import SimMaster
 from .play_hosts import Hosts
@@ -35,6 +36,7 @@ from .stage import Stage
 from .workload import AnyStep
 
 if TYPE_CHECKING:
+    from .interfaces.slurm_user import SlurmUser
     from .sample_actors import ActorUser
 
 
@@ -52,6 +54,9 @@ class Play:
         self._hosts = Hosts(sim)
         self._users: list[RegistryUser | Intruder] = []
         self._programs: list[ActorUser] = []
+        self.interface_users: list[InterfaceUser] = []
+        """The users of Slurm's commands, cron jobs, calls and Mesos' API that the steps have started."""
+        self._slurm_user: SlurmUser | None = None
         self._left = len(self.steps)
         for step in self.steps:
             _check_step(step, len(sim.masters))
@@ -69,7 +74,8 @@ class Play:
         yield from (program.name for program in self._programs if program.host.up)
         yield from (f"the submission of {name}" for name in self._jobs.unconfirmed())
         yield from (f"the rent of {name}" for name in self._hosts.still_rented())
-        has_hosted = self._programs or any(job.submission for job in self._jobs.all)
+        yield from (name for user in self.interface_users for name in user.unfinished())
+        has_hosted = self._programs or self.interface_users or any(job.submission for job in self._jobs.all)
         if has_hosted and (leader := self._sim.leading()) is not None:  # also cron's runs
             yield from (
                 framework.info.name for framework in leader.cluster.frameworks.values() if framework.job is not None
@@ -109,11 +115,36 @@ class Play:
             self._hosts.do(step)
         elif isinstance(step, workload.OfOperators):
             self._operate(step)
+        elif isinstance(step, workload.OfInterfaces):
+            self._use_interface(step)
         else:
             self._start_program(step)
 
         if self._sim.world.plan.calm and isinstance(step, workload.RunJob | workload.ApplyPool):
             self.wind_up()
+
+    def _use_interface(self, step: workload.OfInterfaces) -> None:
+        """Each interface is imported at its first use, since most workloads need none."""
+        match step:
+            case workload.KeepSchedule():
+                from .interfaces.cron_user import CronUser
+
+                self.interface_users.append(CronUser(self._sim, step))
+            case workload.MakeCalls():
+                from .interfaces.call_user import CallUser
+
+                self.interface_users.append(CallUser(self._sim, step))
+            case workload.UseMesosApi():
+                from .interfaces.mesos_user import MesosUser
+
+                self.interface_users.append(MesosUser(self._sim, step))
+            case workload.Sbatch() | workload.OrderSlurmJob():
+                from .interfaces.slurm_user import SlurmUser
+
+                if self._slurm_user is None:
+                    self._slurm_user = SlurmUser(self._sim)
+                    self.interface_users.append(self._slurm_user)
+                self._slurm_user.do(step)
 
     def _start_program(self, step: workload.OfPrograms) -> None:
         sim = self._sim

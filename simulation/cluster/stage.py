@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 from ...actors.executor import Executor
 from ...actors.framework import Framework
 from ...actors.master import Master
+from ..judge.record import Record
 from ..world.world import World
-from .agents import SimAgent
+from .agents import SimAgent, SimExecutors
 from .clients import Clients
 from .cloud import SimCloud
 from .frameworks import SimFramework
@@ -31,13 +32,19 @@ class Stage(Protocol):
     user_actors: SimActors
     agent_settings: Mapping[str, Any]
     when_agent_added: list[Callable[[SimAgent], None]]
+    executors: SimExecutors
+    final_checks: list[Callable[[], None]]
+    read_record: Callable[[], Record]
+
+    @property
+    def now_s(self) -> float: ...
 
     def add_agent(
         self, resources: str = ..., *, settings: Mapping[str, Any] | None = ..., invited: bool = ...
     ) -> SimAgent: ...
 
     def add_framework(
-        self, framework: Callable[[], Framework], *, name: str = ..., principal: str = ...
+        self, framework: Framework | Callable[[], Framework], *, name: str = ..., principal: str = ...
     ) -> SimFramework: ...
 
     def leading(self) -> Master | None: ...

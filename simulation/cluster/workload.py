@@ -7,7 +7,7 @@ orders, mishaps that no fault describes, and programs that use the API for frame
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -312,6 +312,111 @@ class UseActors(Step, frozen=True):
     shared: bool = False
 
 
+class Sbatch(Step, frozen=True):
+    """A user submits a Slurm job. The user cancels it if it can never start, and releases it when faults end.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        name: The job's name, without `_` and `:`.
+        seconds: How long the script runs.
+        failing: The indexes for which the script fails. A job that is no array has the index 0.
+        array: The indexes of `--array`, ascending.
+        throttle: The number after `%` in `--array`. 0: none.
+        nodes: As `--nodes`.
+        limit_minutes: As `--time`. 0: none.
+        dependencies: The items of `--dependency`, with names of earlier jobs, such as `afterok:first_3`.
+        needs_any: Whether those items are joined by `?`.
+        ends_if_never: As `--kill-on-invalid-dep`.
+        is_held: As `--hold`.
+        may_requeue: False for `--no-requeue`.
+    """
+
+    name: str
+    seconds: float = 1
+    failing: tuple[int, ...] = ()
+    array: tuple[int, ...] = ()
+    throttle: int = 0
+    nodes: int = 1
+    limit_minutes: int = 0
+    dependencies: tuple[str, ...] = ()
+    needs_any: bool = False
+    ends_if_never: bool = False
+    is_held: bool = False
+    may_requeue: bool = True
+
+
+class OrderSlurmJob(Step, frozen=True):
+    """The owner of a Slurm job runs `scancel`, `scontrol requeue` or `scontrol release`.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        job: The name of an earlier `Sbatch`. Without such a job, nothing happens.
+        verb: Which of the three.
+        index: The task of an array that is cancelled. None: the whole job.
+    """
+
+    job: str
+    verb: Literal["cancel", "requeue", "release"]
+    index: int | None = None
+
+
+class KeepSchedule(Step, frozen=True):
+    """A user applies a cron job, and checks the times of its runs. The job is removed when faults end.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        name: The job's name.
+        seconds: How long each run takes.
+        every_minutes: The interval of the runs within each hour.
+        first_minute: The minute of each hour's first run.
+        time_zone: As in the job's file.
+        overlap: As in the job's file.
+        starting_deadline_s: As `starting_deadline` in the job's file.
+        suspended_us: When the user suspends the job, and when the user resumes it, in microseconds since the start.
+    """
+
+    name: str
+    seconds: float = 1
+    every_minutes: int = 1
+    first_minute: int = 0
+    time_zone: str = "UTC"
+    overlap: str = "skip"
+    starting_deadline_s: int = 3_600
+    suspended_us: tuple[int, ...] = ()
+
+
+class MakeCalls(Step, frozen=True):
+    """A program sends bursts of random calls through a `ClusterExecutor`, about one burst in two seconds.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        bursts: The number of bursts.
+        retries: As for `ClusterExecutor`.
+        is_near: Whether the program reaches its workers as if they were on its own host.
+        has_mishaps: Whether workers crash, and their direct links lose, repeat and reorder frames.
+    """
+
+    bursts: int = 10
+    retries: int = 0
+    is_near: bool = False
+    has_mishaps: bool = False
+
+
+class UseMesosApi(Step, frozen=True):
+    """A framework runs random tasks through Mesos' HTTP API. Its gateways' hosts are `gateway0` and `gateway1`.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        tasks: The number of tasks.
+        loss: The share of the calls that break the connection, and also the share of those that are sent twice.
+        avoided_host: A hostname that the framework's offer constraints exclude.
+    """
+
+    tasks: int = 10
+    loss: float = 0
+    avoided_host: str = ""
+
+
 class AddAgent(Step, frozen=True):
     """One more machine.
 
@@ -475,7 +580,8 @@ OfOperators = (
     KillTask | Weigh | FormTeam | SetQuota | SetTimeLimit | Transfer | AskStatus | RestoreBackup | ReleaseRestored
 )
 OfPrograms = DoChores | Reserve | RunCommands | UseActors | UseRegistry | Intrude
-AnyStep = OfUsers | OfHosts | OfOperators | OfPrograms
+OfInterfaces = Sbatch | OrderSlurmJob | KeepSchedule | MakeCalls | UseMesosApi
+AnyStep = OfUsers | OfInterfaces | OfHosts | OfOperators | OfPrograms
 
 
 def framework_begins(work: Iterable[AnyStep]) -> dict[str, int]:
@@ -485,7 +591,9 @@ def framework_begins(work: Iterable[AnyStep]) -> dict[str, int]:
         work: The steps of a workload.
     """
     programs = (step for step in work if not isinstance(step, RunJob) or step.attached)
-    times = sorted(step.at_us for step in programs if isinstance(step, RunJob | DoChores | Reserve | RunCommands))
+    times = sorted(
+        step.at_us for step in programs if isinstance(step, RunJob | DoChores | Reserve | RunCommands | MakeCalls)
+    )
     return {f"framework{number}": at_us for number, at_us in enumerate(times)}
 
 

@@ -10,11 +10,13 @@ from ..runs.trial import Trial
 from ..world.plan import Plan
 from .days import draw_day
 from .drills import draw_drill
+from .interfaces import draw_interface_run
 from .pulls import with_drawn_pulls
 from .restores import draw_restore
 from .storms import draw_storm
 
 SEEDS_PER_DRILL = 6
+SEEDS_PER_INTERFACE_RUN = 6
 RESTORE_SHARE = 0.07
 """The share of the seeds without a drill in which a backup is restored."""
 STORM_SHARE = 0.3
@@ -33,7 +35,9 @@ def draw_trial(seed: int) -> tuple[Trial, Plan]:
     Args:
         seed: Determines every random choice.
     """
-    if random.Random(f"is restore {seed}").random() < RESTORE_SHARE and seed % SEEDS_PER_DRILL:
+    if (seed + 1) % SEEDS_PER_INTERFACE_RUN == 0:
+        trial = draw_interface_run(seed)
+    elif random.Random(f"is restore {seed}").random() < RESTORE_SHARE and seed % SEEDS_PER_DRILL:
         trial = draw_restore(seed)
     elif seed % SEEDS_PER_DRILL == 0:
         trial = with_drawn_pulls(draw_drill(seed, turn=seed // SEEDS_PER_DRILL))

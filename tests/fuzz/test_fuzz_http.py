@@ -18,10 +18,11 @@ from mesos_actor.features.mesos_api.encoding.codec import PROTOBUF, WRITERS
 from mesos_actor.features.mesos_api.encoding.schema import Enum, message
 from mesos_actor.features.mesos_api.gateway import GatewaySettings, MasterGateway
 from mesos_actor.protocol.ids import Address
+from mesos_actor.simulation.cluster.interfaces.gateway import CLIENT_IP
+from mesos_actor.simulation.cluster.interfaces.mesos_user import task_info
 from tests.features.mesos_api.encoding.message_strategies import messages
 from tests.features.mesos_api.mesos_client import Client
 from tests.simulation.gateway_checks import differences
-from tests.simulation.gateways import CLIENT_IP, task_info
 
 EXAMPLES = int(os.environ.get("FUZZ_EXAMPLES", "3"))
 fuzzing = settings(

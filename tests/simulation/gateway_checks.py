@@ -19,8 +19,10 @@ from mesos_actor.protocol.ids import Term, id_number
 from mesos_actor.protocol.messages.watching import Changes
 from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.interfaces.gateway import SimGateway
+from mesos_actor.simulation.cluster.interfaces.mesos_user import HttpScheduler
 from mesos_actor.simulation.world.world import InvariantViolation
-from tests.simulation.gateways import HttpScheduler, SimGateway, SimPage
+from tests.simulation.gateways import SimPage
 
 STEP_S = 5
 

@@ -1,4 +1,4 @@
-"""The lane in the simulator: no call runs twice, and none is lost silently (invariants in lane_world.py)."""
+"""The lane in the simulator: no call runs twice, and none is lost silently (invariants in call_workers.py)."""
 
 from __future__ import annotations
 
@@ -14,10 +14,11 @@ from mesos_actor.features.calls.shell.framework import Closing
 from mesos_actor.features.calls.shell.leases import LEASE, Leases
 from mesos_actor.features.calls.shell.state import Returned
 from mesos_actor.features.calls.shell.wire import ENDED
+from mesos_actor.simulation.cluster.interfaces.call_workers import SimWorker, wake
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Chances, SeededPlan
 from tests.repetitions import thorough
-from tests.simulation.lane_world import LaneWorld, SimWorker, wake
+from tests.simulation.lane_world import LaneWorld
 
 SECOND_US = 1_000_000
 

@@ -19,7 +19,8 @@ SIMULATED_BY = {
         "simulation.cluster.user_actors",
         "simulation.cluster.sample_actors",
         "simulation.checks.user_actors",
-    )
+    ),
+    "slurm": ("simulation.cluster.interfaces.slurm_user",),
 }
 """The modules that go with a feature. They cannot be in its folder, since features do not import the simulator."""
 PROGRAM = """

@@ -16,10 +16,10 @@ import pytest
 from mesos_actor.apps.cli.operators.keys import register_secret
 from mesos_actor.protocol.messages.access import RevokeKeys
 from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.simulation.cluster.interfaces.mesos_user import task_info
 from tests.cluster import libprocess_peer
 from tests.cluster.libprocess_peer import Peer
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
-from tests.simulation.gateways import task_info
 
 SUBSCRIBE = {"type": "SUBSCRIBE", "subscribe": {"framework_info": {"user": "", "name": "native"}}}
 

@@ -6,9 +6,10 @@ import json
 from typing import Any
 
 from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.simulation.cluster.interfaces.gateway import JSON, SimGateway
+from mesos_actor.simulation.cluster.interfaces.mesos_user import task_info
 from mesos_actor.simulation.world.http import Exchange
 from mesos_actor.testing import SimCluster, cluster
-from tests.simulation.gateways import JSON, SimGateway, task_info
 
 STEP_S = 0.2
 

@@ -13,12 +13,13 @@ from mesos_actor.features.page.actions import Action
 from mesos_actor.features.page.local import PageServer
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess
+from mesos_actor.simulation.cluster.interfaces.gateway import JSON, SimGateway
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, instruct, outcome, submit
 from tests.features.page.page_scene import SHOP, make_teams
 from tests.simulation.gateway_checks import check_pages
-from tests.simulation.gateways import FILES, JSON, SimGateway, SimPage, page_server
+from tests.simulation.gateways import FILES, SimPage, page_server
 
 BOTH = pytest.mark.parametrize("has_own_process", [False, True], ids=["gateway", "own process"])
 BATCH = {"name": "etl", "role": "web", "task": [{"name": "part", "command": ["sleep", "9000"], "instances": 2}]}

@@ -15,6 +15,8 @@ from mesos_actor.features.mesos_api.master import event_streams
 from mesos_actor.features.mesos_api.scheduler import admission
 from mesos_actor.features.mesos_api.scheduler.http_framework import HttpFramework
 from mesos_actor.features.mesos_api.scheduler.live_tasks import LiveTasks
+from mesos_actor.simulation.cluster.interfaces.gateway import JSON
+from mesos_actor.simulation.cluster.interfaces.mesos_user import HttpScheduler
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SeededPlan, cluster
 from tests.features.mesos_api.mesos_client import Client, add_gateway
@@ -22,7 +24,6 @@ from tests.repetitions import seeds
 from tests.simulation.chaos import blows, chances, strike
 from tests.simulation.cluster.competing_teams import among_teams
 from tests.simulation.gateway_checks import settle
-from tests.simulation.gateways import JSON, HttpScheduler
 
 LOST_LAUNCH = 25
 """A seed with which a link drops an Accept and stays open."""

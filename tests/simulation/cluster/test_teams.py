@@ -41,6 +41,7 @@ from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import ResourceOperation, create_volume, reserve
+from mesos_actor.simulation.cluster.interfaces.gateway import JSON, SimGateway
 from mesos_actor.simulation.world.containers import FakeSandbox
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
@@ -48,7 +49,6 @@ from tests.features.jobs.job_cluster import submission, submit
 from tests.protocol.access_rules import rule
 from tests.repetitions import thorough
 from tests.simulation.cluster.team_scene import ID, RESOURCES, RULES, TOKEN, ask, rows, run_batch, task_of, teams
-from tests.simulation.gateways import JSON, SimGateway
 from tests.simulation.rival import Rival
 from tests.simulation.workloads import One, Worker, worker
 

@@ -550,4 +550,64 @@ OF_PULLS = (
 )
 """The same for `pulls-are-awaited`."""
 
-PLANTABLE = BUGS | {bug.name: bug for bug in (*OF_RESULTS, *OF_SWEEPS, *OF_PULLS)}
+OF_INTERFACES = (
+    Bug(
+        "slurm-hides-exit-code",
+        "jobs",
+        "sacct shows 1 for every exit status.",
+        "features.slurm.scheduler",
+        old="{status.exit_status or 1}:0",
+        new="1:0",
+    ),
+    Bug(
+        "aftercorr-ignores-failure",
+        "jobs",
+        "A task starts although its counterpart in the awaited array has failed.",
+        "features.slurm.verdicts",
+        old='kind in ("after", "afterany") or',
+        new='kind in ("after", "afterany", "aftercorr") or',
+    ),
+    Bug(
+        "no-requeue-is-ignored",
+        "jobs",
+        "A script with --no-requeue runs again after a reboot.",
+        "features.slurm.scheduler",
+        old="record.restarts > 0",
+        new="record.restarts > 1",
+    ),
+    Bug(
+        "cron-catches-up-after-resume",
+        "jobs",
+        "A time at which a cron job was suspended runs after `cron resume`.",
+        "features.jobs.cron",
+        old="self._advance_cursor()  # the times in between were not missed",
+        new="self._store_cursor()",
+    ),
+    Bug(
+        "started-call-is-taken-back",
+        "jobs",
+        "A call without retries runs again after its worker's crash.",
+        "features.calls.lane",
+        old="self.finished + self.journal.started",
+        new="self.finished",
+    ),
+    Bug(
+        "call-loses-a-retry",
+        "jobs",
+        "A call fails with a retry left.",
+        "features.calls.shell.framework",
+        old="call.evictions < self.retries",
+        new="call.evictions + 1 < self.retries",
+    ),
+    Bug(
+        "update-drops-offer-constraints",
+        "jobs",
+        "After UPDATE_FRAMEWORK, a framework is offered hosts that it has excluded.",
+        "features.mesos_api.scheduler.http_framework",
+        old="OfferConstraints(update, ",
+        new="OfferConstraints({}, ",
+    ),
+)
+"""The same for the promises about Slurm jobs, schedules, calls and Mesos' API."""
+
+PLANTABLE = BUGS | {bug.name: bug for bug in (*OF_RESULTS, *OF_SWEEPS, *OF_PULLS, *OF_INTERFACES)}

@@ -10,7 +10,8 @@ from concurrent.futures import ProcessPoolExecutor
 import pytest
 
 from mesos_actor.simulation.judge.promises import Promise
-from tests.simulation.planted.bugs import BLIND, BUGS, PLANTABLE, Bug
+from tests.simulation.planted.bugs import BLIND, BUGS, OF_INTERFACES, PLANTABLE, Bug
+from tests.simulation.planted.interface_runs import FURTHER_SEEDS, WITNESSES, broken_invariant
 from tests.simulation.planted.outage_scenes import SCENES, broken_promise
 from tests.simulation.planted.search import plant
 from tests.structure.sources import ROOT
@@ -50,3 +51,14 @@ def test_an_outage_breaks_a_promise_only_with_its_bug(name: str) -> None:
         assert planted.submit(broken_promise, name).result() in set(Promise)
 
     assert broken_promise(name) == ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", OF_INTERFACES, ids=lambda bug: bug.name)
+def test_the_user_of_an_interface_notices_a_bug(bug: Bug) -> None:
+    witness = WITNESSES[bug.name]
+    context = multiprocessing.get_context("spawn")
+    with ProcessPoolExecutor(1, context, initializer=plant, initargs=(bug,)) as planted:
+        assert planted.submit(broken_invariant, witness, FURTHER_SEEDS).result() == witness.invariant
+
+    assert broken_invariant(witness, seeds=1) == ""

@@ -10,10 +10,11 @@ from mesos_actor.actors.master_parts import changes
 from mesos_actor.features.gateway.mirroring import read_barrier
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
+from mesos_actor.simulation.cluster.interfaces.gateway import JSON, SimGateway
 from mesos_actor.simulation.world.http import Exchange
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask
-from tests.simulation.gateways import JSON, SimGateway, SimPage, page_server
+from tests.simulation.gateways import SimPage, page_server
 
 
 def answered(sim: SimCluster, exchange: Exchange) -> Exchange:

@@ -17,10 +17,10 @@ from mesos_actor.protocol.messages.values import Command, GroupVolume, PortMappi
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.simulation.build import cluster
+from mesos_actor.simulation.cluster.interfaces.mesos_user import task_info
 from mesos_actor.simulation.world.world import InvariantViolation
 from tests.features.mesos_api.agent.http_scene import SMALL, Owner, on_executor
 from tests.features.mesos_api.mesos_client import Client
-from tests.simulation.gateways import task_info
 
 
 def group(*commands: str) -> list[Task]:

@@ -11,8 +11,9 @@ import pytest
 from mesos_actor.features.mesos_api.conversion.translation import Json
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
+from mesos_actor.simulation.cluster.interfaces.gateway import JSON
+from mesos_actor.simulation.cluster.interfaces.mesos_user import task_info
 from tests.features.mesos_api.mesos_client import Client
-from tests.simulation.gateways import JSON, task_info
 
 OLD: Json = {"role": "a", "reservation": {"principal": "alice"}}
 NEW: Json = {"reservations": [{"type": "DYNAMIC", "role": "a", "principal": "alice"}]}

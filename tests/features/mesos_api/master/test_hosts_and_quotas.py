@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from mesos_actor.protocol.messages.agents import KillTask
+from mesos_actor.simulation.cluster.interfaces.gateway import JSON
 from tests.features.gateway.gateway_cluster import Cluster
 from tests.features.mesos_api.mesos_client import Client
-from tests.simulation.gateways import JSON
 
 MACHINE = {"hostname": "Host0", "ip": "10.0.1.0"}
 WHEN = {"start": {"nanoseconds": 1_900_000_000_123_456_789}, "duration": {"nanoseconds": 5}}

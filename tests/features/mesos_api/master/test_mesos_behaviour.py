@@ -19,9 +19,9 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.simulation.cluster.interfaces.mesos_user import task_info
 from tests.features.mesos_api.master.captured_answers import captured
 from tests.features.mesos_api.mesos_client import Client
-from tests.simulation.gateways import task_info
 
 T, X = {"value": "t"}, {"value": "x"}
 UUID = "AAAAAAAAQACAAAAAAAAAAA=="

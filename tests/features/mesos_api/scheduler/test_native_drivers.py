@@ -27,8 +27,8 @@ from mesos_actor.protocol.messages.scheduler import (
     Unsubscribe,
 )
 from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.cluster.interfaces.mesos_user import task_info
 from tests.features.mesos_api.scheduler.scheduler_bench import FRAMEWORK, INFO, MASTERS, Bench, offer, update
-from tests.simulation.gateways import task_info
 
 DRIVER = "scheduler-1@10.0.0.9:4711"
 NAME = "native-framework-1"

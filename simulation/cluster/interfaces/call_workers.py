@@ -1,0 +1,427 @@
+"""`ClusterExecutor`'s scheduler and the lane in a simulated cluster, with the invariants of calls.
+
+Real: masters, agents, drivers, the scheduler, and both sides of the lane's protocol. Models: the worker's process, the
+local channel, and the direct links, which lose, repeat and reorder frames.
+A call is `(number, microseconds, result size)`.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from msgspec.msgpack import decode, encode
+
+from ....actors.callbacks import Callbacks
+from ....actors.executor import Executor, ExecutorActor
+from ....features.calls.lane import (
+    MAX_FRAME_BYTES,
+    OVERDUE_S,
+    STARTED,
+    Payload,
+    Receiver,
+    Reply,
+    Request,
+    entry_end,
+)
+from ....features.calls.shell import wire
+from ....features.calls.shell.content import CallContent
+from ....features.calls.shell.framework import CallableFramework, Cancelled, Closing, Submitted, Terminate
+from ....features.calls.shell.state import UNREAD, Call, Returned
+from ....features.calls.values import Manifest, Parcel
+from ....protocol.ids import ExecutorId, TaskId
+from ....protocol.messages.base import Message
+from ....protocol.messages.scheduler import Posted, Update
+from ....protocol.messages.values import Command, ExecutorInfo, Task
+from ....protocol.ownership import EVICTORS
+from ....protocol.resources.bundle import Resources
+from ....protocol.task_state import TaskState
+from ...world.host import Host
+from ..stage import Stage
+from .user import fail_later
+
+CANCELLED = "cancelled"
+LARGE_RESULT_BYTES = 600_000
+"""A result of this size is written to a file of its own."""
+
+
+class SimSubmitter:
+    """A program with an executor: the scheduler's `Submitter` and `Dialer`.
+
+    If it `is_near`, the program reaches all workers by the local channel. With `least_mem_mib`, calls get the default
+    memory, and otherwise none.
+    """
+
+    def __init__(self, sim: Stage, rng: random.Random, retries: int, is_near: bool, least_mem_mib: int = 0) -> None:
+        self.stage = sim
+        self.rng = rng
+        self.follows_partitions = False
+        """Whether a partition between the program and an agent also stops the frames of that agent's workers."""
+        self.loss = 0.0
+        """Probability that a frame is lost; likewise that it is repeated, and that it is overtaken."""
+        self.announces = True
+        """Whether workers tell their addresses without being asked."""
+        self.sent_bytes = 0
+        self.submitted = 0
+        self.starts: Counter[int] = Counter()
+        self.task_ids: dict[int, str] = {}
+        self.errors: dict[int, str] = {}
+        """Settled call -> its error, empty if it has a result."""
+        self.told: list[str] = []
+        self.workers: dict[str, SimWorker] = {}
+        self._links: dict[str, Callable[[bytes], None]] = {}
+        #: Call -> the tasks that it was given to, and has not come back from without a start.
+        self._claims: dict[int, list[str]] = {}
+        self._evicted_tasks: set[str] = set()
+        self._terminated: set[int] = set()
+        self._retries = retries
+        sim.world.listen(Update, self._note_eviction)
+
+        command = Command(("call-worker", str(len(sim.frameworks))))
+        sim.executors.programs[command.argv] = lambda _host: SimWorker(self)
+        pattern = ExecutorInfo(ExecutorId("calls"), command, Resources.of(mem=64))
+        share = Resources.of(cpus=1, mem=least_mem_mib)
+        self.channel = SimChannel(self, is_near)
+        self.framework = CallableFramework(pattern, share, 1, retries, self, dialer=self, borrower=self.channel)
+        if least_mem_mib:
+            self.framework.use_default_memory(least_mem_mib)
+        self.host = sim.add_framework(self.framework).host
+
+    def _note_eviction(self, _host: str, update: Message) -> None:
+        assert isinstance(update, Update)
+        if update.framework_id == self.framework.framework_id and update.status.killed_by in EVICTORS:
+            self._evicted_tasks.add(update.status.task_id)
+
+    def submit(self, count: int, took_us: int = 100, result_bytes: int = 0, function: bytes = b"f") -> range:
+        """Submit `count` equal calls, and return their numbers."""
+        numbers = range(self.submitted, self.submitted + count)
+        self.submitted += count
+        shared = CallContent(Parcel(Manifest(function)))
+        for number in numbers:
+            content = shared.with_arguments(encode((number, took_us, result_bytes)))
+            if number != len(self.errors) or not self.channel.send(Call(number, content)):
+                self.framework.post(Submitted(number, content))
+        wake(self.host, "framework", self.framework)
+        return numbers
+
+    def post(self, value: object) -> None:
+        """Pass a value to the scheduler, as the program's thread does."""
+        if isinstance(value, Closing) and value.grace_s is not None:
+            self._terminated.update(self.unsettled())
+        self.framework.post(value)
+        wake(self.host, "framework", self.framework)
+
+    def terminate(self, number: int) -> None:
+        """End a call, whether it has started or not."""
+        self._terminated.add(number)
+        self.post(Terminate(number, 0))
+
+    def cancel(self, number: int) -> None:
+        """Cancel a call's future. As with any future, that has no effect on a call that counts as running."""
+        if number not in self.errors and not self._claims.get(number):
+            self.errors[number] = CANCELLED
+            self.post(Cancelled(number))
+
+    def unsettled(self) -> list[int]:
+        """Return the calls that have neither a result nor an error."""
+        return [number for number in range(self.submitted) if number not in self.errors]
+
+    def start(self, arguments: bytes) -> tuple[bytes, int]:
+        """Note that a worker starts a call. Returns the call's result, and its duration in microseconds."""
+        number, took_us, result_bytes = decode(arguments)
+        self.starts[number] += 1
+        allowed = 1 + self._retries
+        if self._retries:
+            allowed += len(self._evicted_tasks.intersection(self._claims.get(number, ())))
+        if self.starts[number] > allowed or self.errors.get(number) == CANCELLED:
+            self.fail("functions-run-once", f"call {number} has started too often: {self.starts[number]} times")
+        return b"V%d " % number + bytes(result_bytes), took_us
+
+    def settle(self, number: int, result: Sequence[bytes], error: str) -> None:
+        if number in self.errors or not (error or result[0].startswith(b"V%d " % number)):
+            self.fail("futures-are-true", f"call {number} is settled twice, or with the result of another call")
+
+        is_lost = error.startswith(("the worker was lost", "on agent")) and number not in self._terminated
+        if is_lost and len(self._claims.get(number, ())) <= self._retries:
+            self.fail("futures-are-true", f"call {number} has failed with retries left: {error}")
+        self.errors[number] = error
+
+    def fail(self, name: str, text: str) -> None:
+        """End the run with the violation of this invariant."""
+        fail_later(self.stage.world, name, text)
+
+    def claim(self, number: int, task_id: str) -> bool:
+        if self.errors.get(number) == CANCELLED:
+            return False
+        self.task_ids[number] = task_id
+        self._claims.setdefault(number, []).append(task_id)
+        return True
+
+    def unclaim(self, number: int, cancel: bool) -> None:
+        self._claims.pop(number, None)
+        if cancel and self.errors.get(number) != CANCELLED:
+            self.settle(number, (), CANCELLED)
+
+    def settle_from_file(self, number: int, address: wire.LaneAddress, note: wire.FileNote) -> bool:
+        return False
+
+    def tell(self, text: str) -> None:
+        self.told.append(text)
+
+    def dial(self, name: str, endpoint: str, key: str, on_frame: Callable[[bytes], None]) -> str:
+        self._links[name] = on_frame
+        return ""
+
+    def hang_up(self, name: str) -> None:
+        del self._links[name]
+
+    def send(self, name: str, frame: bytes) -> None:
+        self.sent_bytes += len(frame)
+        self._carry(name, frame, self.workers[name].on_frame)
+
+    def reply(self, name: str, reply: Reply) -> None:
+        def arrive(frame: bytes) -> None:
+            if name in self._links:
+                self._links[name](frame)
+                wake(self.host, "framework", self.framework)
+
+        self._carry(name, encode(reply), arrive)
+
+    def _carry(self, name: str, frame: bytes, arrive: Callable[[bytes], None]) -> None:
+        assert len(frame) <= MAX_FRAME_BYTES
+        if self.follows_partitions and self.stage.world.network.is_cut(self.host.name, self.workers[name].agent.name):
+            return
+        lost, repeated, late = (self.rng.random() < self.loss for _ in range(3))
+        for _ in range(0 if lost else 1 + repeated):
+            self.stage.world.schedule.after(self.rng.randrange(200, 30_000) if late else 200, arrive, frame)
+
+
+class SimChannel:
+    """The `Borrower`. Like the kernel, it tells whether a process that has ended had read its call."""
+
+    def __init__(self, submitter: SimSubmitter, near: bool) -> None:
+        self.calls = 0
+        self.runner: SimRunner | None = None
+        self._submitter = submitter
+        self._near = near
+        self._takes_calls = self._returned = False
+        self._call: Call | None = None
+
+    def is_near(self, address: wire.LaneAddress) -> bool:
+        return self._near
+
+    def holds(self, number: int) -> bool:
+        return self._call is not None and self._call.number == number
+
+    def lend(self, task_id: str, address: wire.LaneAddress, modules_name: str) -> bool:
+        runners = (worker.leases.get(task_id) for worker in self._submitter.workers.values())
+        self.runner = next((runner for runner in runners if runner and runner.is_alive), None)
+        self._takes_calls = self.runner is not None
+        self._returned = False
+        return self._takes_calls
+
+    def recall(self, has_ended: bool) -> bool:
+        self._takes_calls = False
+        if has_ended and self._call is not None:
+            self._submitter.stage.world.schedule.after(10, self._answer, self._call, wire.ENDED)
+        return self._call is None and not self._returned
+
+    def send(self, call: Call) -> bool:
+        if not self._takes_calls or self.runner is None or not self.runner.is_alive:
+            return False
+        self._call = call
+        self._submitter.claim(call.number, self.runner.task_id)
+        self.calls += 1
+        self._submitter.stage.world.schedule.after(100, self._read, self.runner, call)
+        return True
+
+    def _read(self, runner: SimRunner, call: Call) -> None:
+        if not runner.is_alive:
+            self._answer(call, UNREAD)
+            return
+        result, took_us = self._submitter.start(call.content.arguments)
+        runner.has_local_call = True
+        self._watch(runner, call, result, took_us)
+
+    def _watch(self, runner: SimRunner, call: Call, result: bytes, left_us: int) -> None:
+        if left_us and runner.is_alive:
+            step_us = min(left_us, 100_000)
+            self._submitter.stage.world.schedule.after(step_us, self._watch, runner, call, result, left_us - step_us)
+        else:
+            self._answer(call, result if runner.is_alive else wire.ENDED)
+            runner.end_local_call()
+
+    def _answer(self, call: Call, result: bytes) -> None:
+        if call is not self._call:
+            return
+        self._call = None
+        settles = result[:1] == wire.VALUE
+        if settles:
+            self._submitter.settle(call.number, (result,), "")
+        if not (settles and self._takes_calls):
+            self._takes_calls = False
+            self._returned = True
+            self._submitter.post(Returned() if settles else Returned(call, result))
+
+
+def wake(host: Host, mailbox: str, author: Callbacks) -> None:
+    """Let the driver in `mailbox` read what was posted to its `author`."""
+    if host.up and not author.run_has_ended:
+        host.post(mailbox, Posted())
+
+
+class SimWorker(Executor):
+    """A worker with one slot."""
+
+    def __init__(self, submitter: SimSubmitter) -> None:
+        self.submitter = submitter
+        self.leases: dict[str, SimRunner] = {}
+
+    def on_start(self) -> None:
+        assert isinstance(self._driver, ExecutorActor)
+        sim = self.submitter.stage
+        container_id = self._driver.container_id
+        self.host = sim.executors.hosts[container_id]
+        self.agent = next(agent for agent in sim.agents if self.host.name.startswith(f"{agent.name}-"))
+        self.files = self.agent.survivors.files.setdefault((self.framework_id, container_id), {})
+        self.files[wire.BEGUN] = self.agent.survivors.boot_id.encode()
+        self.submitter.workers[self.executor_id] = self
+
+    def on_registered(self) -> None:
+        if self.submitter.announces:
+            self.on_message(wire.ADDRESS)
+
+    def on_launch(self, task: Task) -> None:
+        call = decode(task.data, type=wire.CallData)
+        if call.lease:
+            self.leases[task.task_id] = SimRunner(self, task.task_id)
+            self.update(task.task_id, TaskState.RUNNING)
+        else:
+            self.files[wire.BEGUN] += wire.begun_line(task.task_id)
+            result, took_us = self.submitter.start(call.arguments)
+            self.after(took_us, partial(self.end, task.task_id, TaskState.FINISHED, self.pack(task.task_id, result)))
+
+    def pack(self, name: str, result: bytes) -> bytes:
+        """Return a short result itself. Write a large one to the file `name`, and return the note about that file."""
+        if len(result) < LARGE_RESULT_BYTES:
+            return result
+        path = f"{wire.RESULTS}/{name}"
+        self.files[path] = result
+        return wire.FILE + encode(wire.FileNote(path, len(result)))
+
+    def on_kill(self, task_id: TaskId, grace_s: float) -> None:
+        if runner := self.leases.get(task_id):
+            self.send(runner.receiver.drain())
+        self.after(round(grace_s * 1e6), partial(self.end, task_id, TaskState.KILLED, wire.ENDED))
+
+    def on_shutdown(self, grace_s: float) -> None:
+        self.leases.clear()
+        super().on_shutdown(grace_s)
+
+    def on_message(self, data: bytes) -> None:
+        if data == wire.ADDRESS:
+            self.message(data + encode(wire.LaneAddress("tcp://worker:1", boot_id=self.agent.survivors.boot_id)))
+        elif data == wire.RETIRE:
+            self.stop()
+        elif data[:1] == wire.RELAYED and (reply := self._answer(data[1:])):
+            self.message(wire.RELAYED + encode(reply))
+
+    def on_posted(self, value: Any) -> None:
+        if value[0] in self.tasks:
+            self.update(*value)
+
+    def on_frame(self, frame: bytes) -> None:
+        if self.host.up and (reply := self._answer(frame)):
+            self.send(reply)
+
+    def _answer(self, frame: bytes) -> Reply | None:
+        request = decode(frame, type=Request)
+        return self.leases[request.task_id].receiver.on_request(request) if request.task_id in self.leases else Reply()
+
+    def send(self, reply: Reply) -> None:
+        self.submitter.reply(self.executor_id, reply)
+
+    def after(self, delay_us: int, action: Callable[[], None]) -> None:
+        self.submitter.stage.world.schedule.after(
+            delay_us, lambda: action() if self.host.up and not self.run_has_ended else None
+        )
+
+    def end(self, task_id: str, state: TaskState, result: bytes) -> None:
+        self.leases.pop(task_id, None)
+        self.post((task_id, state, "", result))
+        wake(self.host, "executor", self)
+
+    def lose_power(self) -> None:
+        """Reboot the machine. The files of this worker lose their content, which was never synced."""
+        self.agent.crash(machine=True)
+        self.files.update(dict.fromkeys(self.files, b""))
+        self.agent.start()
+
+
+class SimRunner:
+    """The process of a lease."""
+
+    def __init__(self, worker: SimWorker, task_id: str) -> None:
+        self.receiver = Receiver(task_id, self)
+        self._worker = worker
+        self.task_id = task_id
+        self._path = f"{wire.RESULTS}/{task_id}"
+        self._batch: deque[Payload] = deque()
+        self._finishing = False
+        self._results = 0
+        self.has_local_call = False
+        worker.files[self._path] = b""
+
+    @property
+    def is_alive(self) -> bool:
+        return self._worker.host.up and not self._worker.run_has_ended and self.task_id in self._worker.leases
+
+    def end_local_call(self) -> None:
+        self.has_local_call = False
+        if self._finishing:
+            self.finish()
+
+    def run(self, calls: list[Payload]) -> None:
+        """Invariant: no batch waits behind a local call, because the worker could not return its first call."""
+        if self.has_local_call:
+            self._worker.submitter.fail("functions-run-once", f"{self.task_id} got a batch while it was lent")
+        batch = self._batch = deque(calls)
+        self._after(round(OVERDUE_S * 1e6), lambda: self._worker.send(self.receiver.on_overdue()) if batch else None)
+        self._after(10, self._next)
+
+    def revoke(self) -> int:
+        return len([self._batch.pop() for _ in range(len(self._batch) - 1)])
+
+    def read(self, offset_bytes: int, length_bytes: int) -> bytes:
+        return self._worker.files[self._path][offset_bytes : offset_bytes + length_bytes]
+
+    def finish(self) -> None:
+        self._finishing = True
+        self._after(10, self._end_if_idle)
+
+    def _end_if_idle(self) -> None:
+        if not (self._batch or self.has_local_call):
+            self._worker.end(self.task_id, TaskState.FINISHED, wire.RELEASED)
+
+    def _after(self, delay_us: int, action: Callable[[], None]) -> None:
+        self._worker.after(delay_us, lambda: action() if self.task_id in self._worker.leases else None)
+
+    def _next(self) -> None:
+        if self._batch:
+            self._worker.files[self._path] += STARTED
+            result, took_us = self._worker.submitter.start(self._batch[0][1])
+            self._after(took_us, partial(self._ended, result, took_us))
+        else:
+            self._worker.send(self.receiver.on_done())
+            if self._finishing:
+                self.finish()
+
+    def _ended(self, result: bytes, took_us: int) -> None:
+        result = self._worker.pack(wire.result_name(self.task_id, self._results), result)
+        self._results += 1
+        self._worker.files[self._path] += entry_end(result, took_us)
+        self._batch.popleft()
+        self._next()

@@ -1,0 +1,151 @@
+"""The owner of a cron job, who checks when its runs were submitted. The judge reads each run as a batch."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from datetime import datetime
+from zoneinfo import ZoneInfo
+
+from ....actors.actor import SECOND_US
+from ....features.jobs.hosting.runner import make_scheduler
+from ....features.jobs.hosting.submission import Submission
+from ....features.jobs.shell.cron_schedule import CronSchedule
+from ....protocol.ids import FrameworkId, OperationId
+from ....protocol.messages.base import Message
+from ....protocol.messages.clients import Instruct
+from ....protocol.messages.scheduler import Teardown
+from ...judge.record import NEVER, Job, Record
+from ...world.world import InvariantViolation
+from ..stage import Stage
+from ..workload import KeepSchedule
+
+USER = "cora"
+PROMPT_S = 10
+"""A run is submitted within this time, unless the masters are in trouble."""
+RECOVERY_S = 40
+NOTICE_S = 3
+"""The record has the end of a job, and this user the answer to an order, at most this late."""
+
+
+class CronUser:
+    """Applies the cron job of `step`, suspends it for a while, and removes it when the faults end."""
+
+    def __init__(self, sim: Stage, step: KeepSchedule) -> None:
+        self._sim = sim
+        self._step = step
+        #: `apply`, `suspend`, `resume` or `remove` -> its request, when that was sent, and when it was answered.
+        self._requests: dict[str, OperationId] = {}
+        self._sent_s: dict[str, float] = {}
+        self._done_s: dict[str, float] = {}
+        self._send("apply")
+        self._advance()
+        sim.final_checks.append(self._check)
+
+    def unfinished(self) -> Iterator[str]:
+        if "remove" not in self._sent_s:
+            yield f"the cron job {self._step.name}"
+
+    @property
+    def _job_id(self) -> FrameworkId:
+        answer = self._sim.clients.answer(self._requests["apply"])
+        return FrameworkId(answer.data.decode() if answer is not None else "")
+
+    def _advance(self) -> None:
+        """Note the answers, and give the next order once the one before is answered."""
+        world = self._sim.world
+        for verb, operation_id in self._requests.items():
+            if self._sim.clients.answer(operation_id):
+                self._done_s.setdefault(verb, self._sim.now_s)
+
+        if self._done_s.keys() == self._sent_s.keys():
+            if world.plan.calm:
+                self._send("remove")
+                return
+            for verb, due_us in zip(("suspend", "resume"), self._step.suspended_us, strict=False):
+                if verb not in self._sent_s and due_us <= world.elapsed_us:
+                    self._send(verb)
+                    break
+        world.schedule.after(SECOND_US, self._advance)
+
+    def _send(self, verb: str) -> None:
+        self._sent_s[verb] = self._sim.now_s
+        self._requests[verb] = self._sim.clients.ask(lambda operation_id: self._request(verb, operation_id), USER)
+
+    def _request(self, verb: str, operation_id: OperationId) -> Message:
+        if verb == "remove":
+            return Teardown(self._job_id, operation_id, "removed")
+        if verb != "apply":
+            return Instruct(operation_id, self._job_id, json.dumps({"do": verb}).encode())
+
+        step = self._step
+        task = {"name": "t", "command": ["sleep", f"{step.seconds:g}"], "cpus": 0.25, "mem": 32}
+        file = {
+            "name": step.name,
+            "schedule": f"{step.first_minute}-59/{step.every_minutes} * * * *",
+            "time_zone": step.time_zone,
+            "overlap": step.overlap,
+            "starting_deadline": step.starting_deadline_s,
+            "task": [task],
+        }
+        submission = Submission("cron", file)
+        return submission.message(operation_id, make_scheduler(CronSchedule, submission))
+
+    # -- the verdict --------------------------------------------------------------------------------------------------
+
+    def _check(self) -> None:
+        if breach := next(self._breaches(self._sim.read_record()), None):
+            raise InvariantViolation(f"schedules-are-kept: {self._step.name} {breach}")
+
+    def _breaches(self, record: Record) -> Iterator[str]:
+        due_times_s = self._due_times_s(record)
+        runs: dict[float, Job] = {}
+        for run in (job for job in record.jobs if job.cron_id and job.cron_id == self._job_id and job.ids):
+            due_s = datetime.fromisoformat(run.scheduled).timestamp() - record.epoch_s
+            if due_s not in due_times_s or run.submitted_s < due_s:
+                yield f"has submitted a run for {run.scheduled} at {run.submitted_s:.1f} s, which was not due"
+            if due_s in runs or len(run.ids) > 1:
+                yield f"has two runs for {run.scheduled}"
+            if self._done_s.get("suspend", NEVER) < due_s < self._sent_s.get("resume", NEVER):
+                yield f"has a run for {run.scheduled}, when it was suspended"
+            if self._step.overlap != "allow" and any(_overlap(other, run, record) for other in runs.values()):
+                yield f"has submitted its run for {run.scheduled} while an earlier run was active"
+            runs[due_s] = run
+
+        for due_s in due_times_s:
+            is_prompt = due_s in runs and runs[due_s].submitted_s <= due_s + PROMPT_S
+            if not is_prompt and self._must_run(due_s, list(runs.values()), record):
+                yield f"was due at {due_s} s, and has submitted no run within {PROMPT_S} s"
+
+    def _due_times_s(self, record: Record) -> list[int]:
+        zone = ZoneInfo(self._step.time_zone)
+        minutes = range(self._step.first_minute, 60, self._step.every_minutes)
+        whole_minutes_s = range(-int(record.epoch_s) % 60, int(record.end_s) + 1, 60)
+        return [
+            time_s
+            for time_s in whole_minutes_s
+            if datetime.fromtimestamp(record.epoch_s + time_s, zone).minute in minutes
+        ]
+
+    def _must_run(self, due_s: float, runs: list[Job], record: Record) -> bool:
+        latest_s = due_s + PROMPT_S
+        if due_s < self._done_s.get("apply", NEVER) + NOTICE_S or latest_s > self._sent_s.get("remove", record.end_s):
+            return False
+        if self._sent_s.get("suspend", NEVER) <= latest_s and due_s <= self._done_s.get("resume", NEVER):
+            return False
+
+        # An agent's trouble matters only if a run has to end first, and `replace` waits for that.
+        earlier = [run for run in runs if run.submitted_s < due_s <= run.ended_s + NOTICE_S]
+        if earlier and self._step.overlap == "skip":
+            return False
+        agents = set() if self._step.overlap != "allow" else {host.name for host in record.hosts}
+        troubles = (trouble for trouble in record.troubles if trouble.host not in agents)
+        return not any(trouble.start_s <= latest_s and due_s <= trouble.end_s + RECOVERY_S for trouble in troubles)
+
+
+def _overlap(earlier: Job, later: Job, record: Record) -> bool:
+    """Whether the earlier run was certainly active at the submission of the later one. An end is only noticed under a
+    leader that works."""
+    noticed_s = later.submitted_s + NOTICE_S
+    is_unsure = any(trouble.start_s <= noticed_s and later.submitted_s <= trouble.end_s for trouble in record.troubles)
+    return earlier.ended_s > noticed_s and not is_unsure

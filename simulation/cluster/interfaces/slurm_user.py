@@ -1,0 +1,286 @@
+"""A person who submits Slurm jobs, gives them orders, and looks at `squeue` until all have ended.
+
+The options, the plan, the scheduler and the listing are the real ones. A script is a process that takes some time. On
+several nodes, the script is taken to run a step on each node from its start to its end.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+from ....actors.actor import SECOND_US
+from ....features.jobs.hosting.submission import Submission
+from ....features.jobs.summary import instance_of, task_id_of
+from ....features.slurm import listing
+from ....features.slurm.allocation import REQUEST, Allocation
+from ....features.slurm.dependencies import ON_ENDS, parse_dependencies
+from ....features.slurm.hosts import Host
+from ....features.slurm.known_options.jobs import SBATCH
+from ....features.slurm.options import parse
+from ....features.slurm.planning import Origin, batch_of, plan
+from ....features.slurm.request import LABEL, NEVER, NO_INDEX, Request, TaskDependency
+from ....features.slurm.scheduler import SlurmJob
+from ....protocol.environment import TASK_ID
+from ....protocol.ids import FrameworkId, OperationId, id_number
+from ....protocol.messages.base import Message
+from ....protocol.messages.clients import Instruct, Query, QueryResult
+from ....protocol.messages.containers import LaunchContainer
+from ....protocol.messages.scheduler import Teardown
+from ....protocol.task_state import CANCELLED
+from ...judge.record import Process
+from ...world.containers import Run
+from ...world.world import InvariantViolation
+from ..agents import Runs, SimAgent
+from ..stage import Stage
+from ..workload import OrderSlurmJob, Sbatch
+from .slurm_promises import FAILURE_STATUS, Attempt, Dependency, SlurmTask, SubmittedJob, breaches_of
+from .user import fail_later
+
+USER = "sam"
+LOOK_US = 4 * SECOND_US
+"""The interval of `squeue`."""
+
+
+class SlurmUser:
+    """Carries out the steps `Sbatch` and `OrderSlurmJob` of one workload."""
+
+    def __init__(self, sim: Stage) -> None:
+        self._sim = sim
+        self.jobs: dict[str, SubmittedJob] = {}
+        self._submissions: dict[SubmittedJob, OperationId] = {}
+        #: The latest line of `squeue` for each task that has not ended; None before the first.
+        self._live: dict[SlurmTask, listing.ListingEntry | None] = {}
+        #: (job's id, task id) -> what that process has read in its variables.
+        self._allocations: dict[tuple[str, str], Allocation] = {}
+        self._query: OperationId | None = None
+
+        for agent in sim.agents:
+            self._teach_scripts(agent)
+        sim.when_agent_added.append(self._teach_scripts)
+        sim.world.listen(QueryResult, self._on_rows)
+        sim.world.schedule.after(LOOK_US, self._look)
+        sim.final_checks.append(self._check)
+
+    def unfinished(self) -> Iterator[str]:
+        for task, entry in self._live.items():
+            yield f"the Slurm job {task.name} ({entry.state}, {entry.reason})" if entry else f"sbatch of {task.name}"
+
+    def do(self, step: Sbatch | OrderSlurmJob) -> None:
+        """Carry out one step."""
+        if isinstance(step, Sbatch):
+            self._submit(step)
+            return
+
+        job = self.jobs.get(step.job)
+        if job is None:
+            return  # shrinking has removed the job
+        if step.verb == "cancel":
+            self._cancel(job, step.index)
+        elif step.verb == "requeue":
+            self._requeue(job)
+        else:
+            self._release(job)
+
+    # -- sbatch -------------------------------------------------------------------------------------------------------
+
+    def _submit(self, step: Sbatch) -> None:
+        tasks = {index: SlurmTask(f"{step.name}_{index}") for index in step.array} or {NO_INDEX: SlurmTask(step.name)}
+        dependencies = []
+        for text in step.dependencies:
+            kind, _, awaited = text.partition(":")
+            name, _, index = awaited.partition("_")
+            if name in self.jobs:
+                dependencies.append(Dependency(kind, self.jobs[name], int(index) if index else None))
+
+        job = self.jobs[step.name] = SubmittedJob(step, tasks, dependencies)
+        self._live |= dict.fromkeys(tasks.values())
+        origin = Origin(USER, "login", f"/home/{USER}", self._sim.world.now_us // SECOND_US, "job.sh")
+        self._submissions[job] = self._sim.clients.ask(partial(self._submission, job, origin), USER)
+
+    def _id_of(self, job: SubmittedJob) -> FrameworkId:
+        answer = self._sim.clients.answer(self._submissions[job])
+        return FrameworkId(answer.data.decode() if answer is not None and answer.ok else "")
+
+    def _submission(self, job: SubmittedJob, origin: Origin, operation_id: OperationId) -> Message | None:
+        awaited_ids = [self._id_of(dependency.job) for dependency in job.dependencies]
+        if not all(awaited_ids):
+            return None
+
+        options, _ = parse(SBATCH, _options_of(job.step))
+        request, group, _ = plan(options, origin, [_host_of(agent) for agent in self._sim.agents])
+        request = self._with_dependencies(request, job)
+        numbers = {number for _, number in request.dependencies}
+        after = [job_id for job_id in dict.fromkeys(awaited_ids) if id_number(job_id) in numbers]
+        spec = batch_of(request, group, "*", after)
+        submission = Submission("batch", spec, {LABEL: request.encode()}, "slurm")
+        return submission.message(operation_id, SlurmJob(spec), len(job.tasks))
+
+    def _with_dependencies(self, request: Request, job: SubmittedJob) -> Request:
+        words = []
+        for kind, awaited, index in job.dependencies:
+            suffix = "" if index is None else f"_{index}"
+            words.append(f"{kind}:{id_number(self._id_of(awaited))}{suffix}")
+
+        items = parse_dependencies(",".join(words))
+        on_ends = [item for item in items if item.kind in ON_ENDS and item.array_index is None]
+        return request._replace(
+            dependencies=[(item.kind, item.number) for item in on_ends],
+            task_dependencies=[TaskDependency(*item) for item in items if item not in on_ends],
+            needs_any=job.step.needs_any,
+        )
+
+    # -- the scripts --------------------------------------------------------------------------------------------------
+
+    def _teach_scripts(self, agent: SimAgent) -> None:
+        agent.runs = partial(self._run_of, agent.runs)
+
+    def _run_of(self, others: Runs, launch: LaunchContainer) -> Run:
+        if REQUEST not in launch.command.env:
+            return others(launch)
+        allocation = Allocation.of(launch.command.env | launch.env)
+        job = self.jobs.get(allocation.request.name)
+        if job is None:
+            return others(launch)
+
+        self._allocations[launch.framework_id, launch.env[TASK_ID]] = allocation
+        if allocation.node:
+            return Run(duration_us=None)
+        index = allocation.array_index if job.step.array else 0
+        status = FAILURE_STATUS if index in job.step.failing else 0
+        return Run(duration_us=round(job.step.seconds * SECOND_US), exit_status=status)
+
+    # -- scancel and scontrol -----------------------------------------------------------------------------------------
+
+    def _cancel(self, job: SubmittedJob, index: int | None) -> None:
+        if index is None or not job.step.array:
+            tasks = list(job.tasks.values())
+            self._order(job, lambda operation_id, job_id: Teardown(job_id, operation_id, CANCELLED))
+        else:
+            tasks = [job.tasks[index]]
+            self._instruct(job, {"do": "cancel", "array": str(index)})
+        for task in tasks:
+            task.cancelled_s = min(task.cancelled_s, self._sim.now_s)
+
+    def _requeue(self, job: SubmittedJob) -> None:
+        if not job.step.may_requeue:
+            return  # scontrol refuses
+        for task in job.tasks.values():
+            entry = self._live.get(task)
+            if entry is not None and entry.state == listing.RUNNING:
+                task.requeued_s = min(task.requeued_s, self._sim.now_s)
+                task_ids = [task_id_of(instance, entry.attempt) for instance in entry.instances]
+                self._instruct(job, {"do": "requeue", "tasks": task_ids})
+
+    def _release(self, job: SubmittedJob) -> None:
+        if job.step.is_held and job.released_s > self._sim.now_s:
+            job.released_s = self._sim.now_s
+            self._instruct(job, {"do": "update", "hold": False})
+
+    def _instruct(self, job: SubmittedJob, order: dict[str, Any]) -> None:
+        self._order(job, lambda operation_id, job_id: Instruct(operation_id, job_id, json.dumps(order).encode()))
+
+    def _order(self, job: SubmittedJob, make: Callable[[OperationId, FrameworkId], Message]) -> None:
+        def request(operation_id: OperationId) -> Message | None:
+            job_id = self._id_of(job)
+            is_live = any(task in self._live for task in job.tasks.values())
+            return make(operation_id, job_id) if job_id and is_live else None
+
+        self._sim.clients.ask(request, USER)
+
+    # -- squeue -------------------------------------------------------------------------------------------------------
+
+    def _look(self) -> None:
+        sim = self._sim
+        sim.world.schedule.after(LOOK_US, self._look)
+        if sim.world.plan.calm:
+            for job in self.jobs.values():
+                self._release(job)
+
+        if self._live and (self._query is None or sim.clients.answer(self._query)):
+            match = {"own": "", "queue": "", "ended_tasks": ""}
+            self._query = sim.clients.ask(lambda operation_id: Query(operation_id, listing.QUERY, match), USER)
+
+    def _on_rows(self, _host: str, result: Message) -> None:
+        assert isinstance(result, QueryResult)
+        if result.operation_id != self._query:
+            return
+
+        for listed in listing.jobs_of(map(json.loads, result.rows)):
+            job = self.jobs.get(listed.request.name)
+            if job is None:
+                continue
+            lines = [line for entry in listed.entries for line in entry.one_by_one()]
+            if sorted(line.indexes[0] for line in lines) != sorted(job.tasks):
+                self._fail(f"{job.step.name} is listed as {[line.id for line in lines]}")
+                return
+            for line in lines:
+                self._read_line(job, line)
+
+    def _read_line(self, job: SubmittedJob, line: listing.ListingEntry) -> None:
+        task = job.tasks[line.indexes[0]]
+        if line.state not in listing.LIVE:
+            ending = f"{line.state} {line.exit_code}"
+            if task.ending not in ("", ending):
+                self._fail(f"{task.name} was shown as {task.ending}, and is now {ending}")
+            task.ending = ending
+            self._live.pop(task, None)
+        elif task in self._live:
+            self._live[task] = line
+            if line.reason == NEVER and not task.is_said_never_to_start:
+                task.is_said_never_to_start = True
+                self._cancel(job, line.indexes[0])
+
+    def _fail(self, text: str) -> None:
+        fail_later(self._sim.world, "slurm-states-are-true", text)
+
+    # -- the verdict --------------------------------------------------------------------------------------------------
+
+    def _check(self) -> None:
+        record = self._sim.read_record()
+        processes: dict[SlurmTask, list[Process]] = {}
+        for process in record.processes:
+            if allocation := self._allocations.get((process.job_id, process.task_id)):
+                task = self.jobs[allocation.request.name].tasks[allocation.array_index]
+                processes.setdefault(task, []).append(process)
+        for task, own in processes.items():
+            task.processes = own
+            task.attempts = list(self._attempts_among(own))
+
+        for job in self.jobs.values():
+            if breach := next(breaches_of(job, record), None):
+                raise InvariantViolation(breach)
+
+    def _attempts_among(self, processes: list[Process]) -> Iterator[Attempt]:
+        for script in processes:
+            allocation = self._allocations[script.job_id, script.task_id]
+            if not allocation.node:
+                together = (process for process in processes if _attempt_of(process) == _attempt_of(script))
+                yield Attempt(script, [process for process in together if process is not script], allocation.restarts)
+
+
+def _attempt_of(process: Process) -> str:
+    return process.task_id.removeprefix(instance_of(process.task_id))
+
+
+def _host_of(agent: SimAgent) -> Host:
+    resources = agent.settings.resources
+    cpus = resources.scalar("cpus") // 1_000
+    mem_mib = resources.scalar("mem") // 1_000
+    return Host(agent.settings.hostname, "idle", cpus, mem_mib, gpus=0, used_cpus=0, used_mib=0, attributes={})
+
+
+def _options_of(step: Sbatch) -> list[str]:
+    options = [f"--job-name={step.name}", f"--nodes={step.nodes}", f"--time={step.limit_minutes}", "--mem=32"]
+    if step.array:
+        throttle = f"%{step.throttle}" if step.throttle else ""
+        options.append(f"--array={','.join(map(str, step.array))}{throttle}")
+    if step.is_held:
+        options.append("--hold")
+    if not step.may_requeue:
+        options.append("--no-requeue")
+    if step.ends_if_never:
+        options.append("--kill-on-invalid-dep=yes")
+    return options

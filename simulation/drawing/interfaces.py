@@ -1,0 +1,157 @@
+"""Draws a short run in which people use Slurm's commands, a cron job, calls or Mesos' HTTP API on a small cluster."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from ...actors.actor import SECOND_US
+from ...features.optional import has_feature
+from ..cluster import workload
+from ..cluster.workload import AnyStep
+from ..runs.trial import Shape, Trial
+from ..world.faults import AnyFault, Break, Crash, Isolate, RandomFaults
+
+ARRAYS = ((), (), (0, 1, 2), (1, 2, 3, 4), (0, 2, 4))
+DEPENDENCIES = ("afterok", "afterok", "afternotok", "afterany", "aftercorr", "after")
+ZONES = ("UTC", "Europe/Berlin", "Asia/Kathmandu")
+"""The last one is 5:45 ahead, so its minutes differ."""
+AIMED_FAULTS = ("crash", "break", "stall", "pause", "duplicate", "delay")
+"""What the nemesis draws at single messages. With these no host is lost for good, so all work can end."""
+
+
+def _draw_us(rng: random.Random, first_s: float, last_s: float) -> int:
+    return round(rng.uniform(first_s, last_s) * SECOND_US)
+
+
+def _draw_dependency(rng: random.Random, awaited: workload.Sbatch) -> str:
+    kind = rng.choice(DEPENDENCIES)
+    if awaited.array and kind != "aftercorr" and rng.random() < 0.4:
+        return f"{kind}:{awaited.name}_{rng.choice(awaited.array)}"
+    return f"{kind}:{awaited.name}"
+
+
+def _draw_sbatch(rng: random.Random, earlier: list[workload.Sbatch]) -> workload.Sbatch:
+    array = rng.choice(ARRAYS)
+    nodes = rng.choice((1, 1, 2))
+    throttle = rng.choice((0, 1, 2)) if array else 0
+    seconds = rng.choice((0.2, 3, 8)) if array else rng.choice((1, 10, 25, 70))
+    awaited = rng.sample(earlier, min(len(earlier), rng.choice((0, 1, 1, 2))))
+    return workload.Sbatch(
+        at_us=_draw_us(rng, 4 * len(earlier), 4 * len(earlier) + 3),
+        name=f"job{len(earlier)}",
+        seconds=seconds,
+        failing=tuple(index for index in array or (0,) if rng.random() < 0.15),
+        array=array,
+        throttle=throttle,
+        nodes=nodes,
+        limit_minutes=rng.choice((0, 1)),
+        dependencies=tuple(_draw_dependency(rng, job) for job in awaited),
+        needs_any=len(awaited) > 1 and rng.random() < 0.4,
+        # sbatch refuses `aftercorr` for a throttled array on several nodes without this option.
+        ends_if_never=rng.random() < 0.3 or (nodes > 1 and throttle > 0),
+        is_held=rng.random() < 0.15,
+        may_requeue=rng.random() < 0.75,
+    )
+
+
+def _use_slurm(rng: random.Random) -> Iterator[AnyStep]:
+    jobs: list[workload.Sbatch] = []
+    for _ in range(rng.randint(3, 6)):
+        job = _draw_sbatch(rng, jobs)
+        jobs.append(job)
+        yield job
+        if job.is_held:
+            yield workload.OrderSlurmJob(job.at_us + _draw_us(rng, 1, 25), job.name, "release")
+        if rng.random() < 0.4:
+            yield workload.OrderSlurmJob(job.at_us + _draw_us(rng, 4, 20), job.name, "requeue")
+        if rng.random() < 0.25:
+            index = rng.choice((None, *job.array))
+            yield workload.OrderSlurmJob(job.at_us + _draw_us(rng, 1, 20), job.name, "cancel", index)
+
+
+def _use_cron(rng: random.Random) -> Iterator[AnyStep]:
+    for number in range(2):
+        suspend_us = _draw_us(rng, 30, 150)
+        yield workload.KeepSchedule(
+            at_us=_draw_us(rng, 0, 15),
+            name=f"cron{number}",
+            seconds=rng.choice((2, 2, 58, 75)),
+            every_minutes=rng.choice((1, 1, 2, 3)),
+            first_minute=rng.choice((0, 1, 32, 48)),
+            time_zone=rng.choice(ZONES),
+            overlap=rng.choice(("skip", "allow", "replace")),
+            starting_deadline_s=rng.choice((15, 3_600)),
+            suspended_us=rng.choice(((), (suspend_us, suspend_us + _draw_us(rng, 20, 90)))),
+        )
+
+
+def _use_calls(rng: random.Random) -> Iterator[AnyStep]:
+    retries = rng.choice((0, 0, 1, 2))
+    yield workload.MakeCalls(0, rng.randint(12, 25), retries, rng.random() < 0.5, has_mishaps=rng.random() < 0.7)
+
+
+def _use_mesos_api(rng: random.Random) -> Iterator[AnyStep]:
+    yield workload.UseMesosApi(0, rng.randint(10, 20), rng.choice((0, 0, 0.04)), rng.choice(("", "", "host1")))
+    if rng.random() < 0.3:
+        yield workload.PlanMaintenance(_draw_us(rng, 3, 20), 0, 86_400 * SECOND_US, 60 * SECOND_US)
+
+
+class Interface(NamedTuple):
+    """How to draw the work of one interface, for how long faults strike, and which further hosts they may crash."""
+
+    draw_work: Callable[[random.Random], Iterator[AnyStep]]
+    length_s: int
+    hosts: tuple[str, ...] = ()
+
+
+INTERFACES = {
+    "slurm": Interface(_use_slurm, 80),
+    "cron": Interface(_use_cron, 280),
+    "calls": Interface(_use_calls, 70),
+    "mesos-api": Interface(_use_mesos_api, 70, ("gateway0", "gateway1")),
+}
+TURNS = ("slurm", "calls", "mesos-api", "slurm", "cron")
+
+
+def _draw_mishap(rng: random.Random, shape: Shape, interface: Interface) -> AnyFault | AnyStep:
+    at_us = _draw_us(rng, 3, interface.length_s / 2)
+    lasts_us = rng.choice((1, 5, 45)) * SECOND_US
+    number = rng.randrange(shape.agents)
+    agent = f"agent{number}"
+    master = f"master{rng.randrange(shape.masters)}"
+    mishaps: list[AnyFault | AnyStep] = [
+        Crash(master, at_us, lasts_us),
+        Crash(agent, at_us, lasts_us),
+        Crash(agent, at_us, lasts_us, machine=True),
+        Isolate(agent, at_us, 45 * SECOND_US),
+        Break(master, agent, at_us),
+        workload.RebootHost(at_us, number, lasts_us),
+        workload.DrainAgent(at_us, number, 10 * SECOND_US, deadline_ms=1_000, force=True),
+        *(Crash(host, at_us, lasts_us) for host in interface.hosts),
+    ]
+    return rng.choice(mishaps)
+
+
+def draw_interface_run(seed: int, name: str = "") -> Trial:
+    """Return the run of a seed for the interface with this name in `INTERFACES`, or else for a random interface."""
+    names = [turn for turn in TURNS if turn != "slurm" or has_feature("slurm")]
+    interface = INTERFACES[name or random.Random(f"which interface {seed}").choice(names)]
+    rng = random.Random(f"interface {seed}")
+    shape = Shape(masters=rng.choice((1, 1, 1, 3)), agents=rng.choice((2, 3)), cpus=2, has_ports=True)
+    length_us = interface.length_s * SECOND_US
+
+    work = list(interface.draw_work(rng))
+    faults: list[AnyFault] = []
+    for _ in range(rng.randint(0, 3)):
+        mishap = _draw_mishap(rng, shape, interface)
+        if isinstance(mishap, workload.Step):
+            work.append(mishap)
+        else:
+            faults.append(mishap)
+    if rng.random() < 0.4:
+        faults.append(RandomFaults(seed, AIMED_FAULTS, max_faults=3, at_us=3 * SECOND_US, lasts_us=length_us // 2))
+
+    work.sort(key=lambda step: step.at_us)
+    return Trial(seed=seed, shape=shape, bad_us=length_us, work=tuple(work), faults=tuple(faults))

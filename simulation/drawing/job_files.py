@@ -145,7 +145,7 @@ def _shape(dice: Dice, name: str, seconds: float, status: int = 0) -> File:
     shape: File = {"name": name, "command": command(seconds, status, dice.rng.random() < 0.25), "mem": 32}
     shape["kill_grace"] = dice.one_of(2, 5)
     shape |= dice.some("gpus", 0.25, gpus=[1])
-    if "gpus" in shape and dice.aside.random() < 0.2:
+    if "gpus" in shape and dice.aside.random() < 0.5:
         shape |= dice.aside.choice(GPU_WISHES)
     shape |= dice.some("ports", 0.4, ports=[1, {"http": FIXED_PORT}, {"http": FIXED_PORT}])
     shape |= dice.some("ports", 0.02, container=[{"network": "bridge", "publish": [f"{FIXED_PORT + 1}:80"]}])

@@ -560,6 +560,14 @@ OF_INTERFACES = (
         new="1:0",
     ),
     Bug(
+        "cut-step-counts-as-completed",
+        "jobs",
+        "A job is COMPLETED although a node has lost power under one of its steps.",
+        "features.slurm.scheduler",
+        old="if _has_script_finished(group) and _was_released(status, end):",
+        new="if _has_script_finished(group):",
+    ),
+    Bug(
         "aftercorr-ignores-failure",
         "jobs",
         "A task starts although its counterpart in the awaited array has failed.",

@@ -15,6 +15,7 @@ class Witness(NamedTuple):
 
 WITNESSES = {
     "slurm-hides-exit-code": Witness("slurm", 11, "slurm-states-are-true"),
+    "cut-step-counts-as-completed": Witness("slurm", 317, "slurm-states-are-true"),
     "aftercorr-ignores-failure": Witness("slurm", 41, "slurm-waits-hold"),
     "no-requeue-is-ignored": Witness("slurm", 89, "slurm-requeues-have-causes"),
     "cron-catches-up-after-resume": Witness("cron", 137, "schedules-are-kept"),

@@ -493,7 +493,7 @@ def of_framework(
                 obstacle = obstacle or _obstacle_of_gang(finder, framework)
                 if obstacle is None and not view.forecasts.is_hopeless(framework.framework_id, view.now_us):
                     continue  # it merely waits its turn
-            if fault.kind == "unplaced" and obstacle is None and _waits_its_turn(view, framework, progress):
+            if fault.kind == "unplaced" and obstacle is None and _waits_its_turn(view, finder, framework, progress):
                 continue
             problem = _of_fault(view, framework, progress, fault, since_us, is_name_unique)
             cause = (obstacle or _of_quota(view, framework, progress)) if waits else None
@@ -504,7 +504,7 @@ def of_framework(
         yield Problem(kind="job-unfit", severity="warning", title=title, framework_id=framework_id, **_advice(obstacle))
 
 
-def _waits_its_turn(view: View, service: FrameworkEntry, progress: Progress) -> bool:
+def _waits_its_turn(view: View, finder: ObstacleFinder, service: FrameworkEntry, progress: Progress) -> bool:
     """Whether the service is up and has lost no copy, and its further copies start once other work has ended."""
     if not (progress.only_adds and progress.ready and service.demands):
         return False
@@ -513,10 +513,12 @@ def _waits_its_turn(view: View, service: FrameworkEntry, progress: Progress) -> 
     if service.completed and service.completed[-1].state is TaskState.DROPPED:
         return False
 
-    # No wait helps a service whose own copies fill the quota.
-    with_own = (replace(Needs.of(demand), together=progress.running + 1) for demand in service.demands[:MAX_DEMANDS])
-    if any(limit_obstacle(view.cluster.quotas, needs) for needs in with_own):
-        return False
+    # No wait helps a service whose own copies would exceed the quota or the hosts.
+    for demand in service.demands[:MAX_DEMANDS]:
+        all_copies = replace(Needs.of(demand), together=progress.running + max(1, demand.count - demand.spare))
+        is_pinned = any(text.startswith("agent==") for text in demand.constraints)  # the others may run elsewhere
+        if limit_obstacle(view.cluster.quotas, all_copies) or (not is_pinned and finder.obstacle(all_copies)):
+            return False
     return not view.forecasts.is_hopeless(service.framework_id, view.now_us)
 
 

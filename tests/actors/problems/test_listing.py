@@ -311,6 +311,20 @@ def test_a_service_that_is_up_may_wait_its_turn(has_quota: bool) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("has_quota", [False, True])
+def test_a_service_does_not_wait_its_turn_for_more_copies_than_could_ever_run(has_quota: bool) -> None:
+    sim = cluster(agents=1, resources=f"cpus:{16 if has_quota else 3};mem:4096")
+    if has_quota:
+        ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("eng"), limits={"cpus": 3_000}),)), "cluster")
+    submit(sim, "batch", {"name": "b", "role": "eng", "task": [{"name": "t", "command": ["sleep", "99"], "cpus": 1}]})
+    sim.run(5)
+    submit(sim, "service", WEB | {"role": "eng", "instances": 12})
+    sim.run(20)
+
+    assert [title for _, _, title in titles(sim)] == ["web has 2 of 12 copies ready"]
+
+
+@pytest.mark.slow
 def test_a_lost_copy_is_a_problem_although_it_only_waits_for_a_batch() -> None:
     sim = cluster(agents=3, resources="cpus:1;mem:1024")
     web = submit(sim, "service", WEB)

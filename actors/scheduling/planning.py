@@ -8,7 +8,7 @@ The rules are those of EASY backfill (Lifka, "The ANL/IBM SP scheduling system",
    But it may share their hosts if it is overdue, or if only one of the two needs GPUs or the like: the earlier start
    may be weeks away, for a reason that does not concern the later job.
 3. If the limits do not make room, the job waits for tasks without one, the oldest first. That choice is stable, since
-   whatever starts later is younger.
+   whatever starts later is younger. Of tasks that start together, those that have passed the job count as younger.
 4. A job never waits for a service. Another task may be a service in all but name, so the tasks that are older than half
    of the job's wait come last, and are not waited for beyond a certain age. As the wait grows, every task that does end
    counts again.
@@ -29,7 +29,7 @@ from .queue.quota_book import UNLIMITED, QuotaAccount
 from .request import NEVER_US, Need
 from .room import Load, Room
 from .snapshot import Search, Snapshot
-from .timeline import SOMEDAY_US, Booking, Release, Timeline
+from .timeline import SIMULTANEOUS_US, SOMEDAY_US, Booking, Release, Timeline
 from .vectors import FIRST_SPECIAL_INDEX, Vector, contains
 
 MIN_DOUBTFUL_US = 5 * 60 * 1_000_000
@@ -40,6 +40,10 @@ MAX_SHAPES_TRIED = 4
 LIKELY_US = SOMEDAY_US
 DOUBTFUL_US = 2 * SOMEDAY_US
 """On the timeline, a task without a limit ends at one of these plus the time of its start: rules 3 and 4."""
+PASSING_US = SIMULTANEOUS_US + 1_000_000
+"""Added to the start of a task that has passed the planned job. The timeline would otherwise take that task
+for one with the awaited tasks that started at the same moment."""
+JUST_STARTED_US = 2 * PASSING_US
 
 
 def alternatives(pending: PendingDemand) -> list[list[Need]]:
@@ -189,8 +193,11 @@ class _StartFinder:
             return end_by_limit_us(occupant, self._now_us)
 
         age_us = self._now_us - occupant.since_us
+        since_us = occupant.since_us + self._handicap_us(occupant.job)
+        if age_us < JUST_STARTED_US and self._has_passed_elsewhere(host, occupant.job):
+            return DOUBTFUL_US + since_us
         if 2 * age_us <= self._now_us - self._job.waits_since_us:
-            return LIKELY_US + occupant.since_us
+            return LIKELY_US + since_us
 
         longest_run_us = self._state.facts.longest_run_us(occupant.job.preferences.principal)
         max_age_us = min(UNLIMITED_BATCH_US, max(MIN_DOUBTFUL_US, 2 * longest_run_us))
@@ -199,7 +206,25 @@ class _StartFinder:
 
         # A plan that prefers young tasks moves to wherever it has just let one in, and gives up the room it has kept.
         # That costs a batch a turn, but a service's replacement cannot spare one.
-        return (LIKELY_US if self._job in self._state.replacing else DOUBTFUL_US) + occupant.since_us
+        return (LIKELY_US if self._job in self._state.replacing else DOUBTFUL_US) + since_us
+
+    def _handicap_us(self, holder: QueueEntry) -> int:
+        """A plan that waited for a task which it has let into its spare room would count that room as spare again."""
+        return PASSING_US if self._is_behind(holder) else 0
+
+    def _is_behind(self, holder: QueueEntry) -> bool:
+        """Whether the holder stands behind the job in one user's queue."""
+        job = self._job
+        if holder is job or holder.parent is not job.parent or not job.preferences.is_queued:
+            return False
+        tree = self._state.tree
+        return tree.sort_key_of(holder) > tree.sort_key_of(job)
+
+    def _has_passed_elsewhere(self, host: Host, holder: QueueEntry) -> bool:
+        """Whether the holder was let onto the host because the plan is on other hosts. If the plan moved there at once,
+        the holder would get the kept room too."""
+        previous = self._state.plans.get(self._job)
+        return previous is not None and host not in previous.hosts and self._is_behind(holder)
 
     def _end_of_offer_us(self, host: Host, holder: QueueEntry) -> int:
         """An offer that is cut to its tasks counts as those tasks. Any other may come back at once. The plan does not
@@ -212,7 +237,8 @@ class _StartFinder:
 
         if pending is not None and pending.time_limit_us:
             return self._now_us + pending.time_limit_us
-        return LIKELY_US + self._now_us
+        base_us = DOUBTFUL_US if self._has_passed_elsewhere(host, holder) else LIKELY_US
+        return base_us + self._now_us + self._handicap_us(holder)
 
     def _expected_us(self, time_us: int) -> int:
         """A task without a limit is expected to run for as long again as it has run. (Harchol-Balter and Downey,
@@ -220,7 +246,7 @@ class _StartFinder:
         if time_us < SOMEDAY_US:
             return time_us
         since_us = time_us % SOMEDAY_US
-        return self._now_us + (self._now_us - since_us)
+        return self._now_us + abs(self._now_us - since_us)  # with PASSING_US, the start may lie ahead
 
     def _is_sure(self, release: Release) -> bool:
         """An offer that may come back at once may as well be used."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from ...actors.sharing.teams import teams_of
 from ...protocol.errors import ConfigError
 from ...protocol.ids import FrameworkId, OperationId, Principal, Role, TaskId, node_of
-from ...protocol.messages.access import AccessRule, ApplyTeams, ChangeAccess, Teams
+from ...protocol.messages.access import AccessRule, ApplyTeams, ChangeAccess, PutSecret, SecretValue, Teams
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import KillByOperator, Query, ReleaseRestored, SetRoleWeight
 from ...protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
@@ -173,6 +173,9 @@ class Play:
                 self._kill(step.nth)
             case workload.Weigh():
                 ask(lambda operation_id: SetRoleWeight(operation_id, Role(step.role), step.weight_milli))
+            case workload.SetSecret():
+                secret = SecretValue(step.name, f"the value of {step.role}/{step.name}".encode())
+                ask(lambda operation_id: PutSecret(operation_id, Role(step.role), secret))
             case workload.FormTeam():
                 members = tuple(map(Principal, step.members))
                 team = AccessRule(f"@{step.role}", members=members, users=(":own",), roles=(Role(step.role),))

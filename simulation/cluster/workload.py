@@ -465,6 +465,19 @@ class Weigh(Step, frozen=True):
     role: str = "*"
 
 
+class SetSecret(Step, frozen=True):
+    """An operator gives a role a secret.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        role: The role whose tasks may use the secret.
+        name: The secret's name.
+    """
+
+    role: str
+    name: str
+
+
 class FormTeam(Step, frozen=True):
     """An operator gives a role to some users. From then on, a user outside all teams can run nothing.
 
@@ -577,7 +590,16 @@ OfHosts = (
     | OfPools
 )
 OfOperators = (
-    KillTask | Weigh | FormTeam | SetQuota | SetTimeLimit | Transfer | AskStatus | RestoreBackup | ReleaseRestored
+    KillTask
+    | Weigh
+    | FormTeam
+    | SetSecret
+    | SetQuota
+    | SetTimeLimit
+    | Transfer
+    | AskStatus
+    | RestoreBackup
+    | ReleaseRestored
 )
 OfPrograms = DoChores | Reserve | RunCommands | UseActors | UseRegistry | Intrude
 OfInterfaces = Sbatch | OrderSlurmJob | KeepSchedule | MakeCalls | UseMesosApi

@@ -158,6 +158,8 @@ def _shape(dice: Dice, name: str, seconds: float, status: int = 0) -> File:
         relations = ("hostname:UNIQUE", "rack:UNIQUE", "rack:UNIQUE", "rack:MAX_PER:2", "rack:GROUP_BY", "rack:CLUSTER")
         shape["constraints"] = [dice.one_of(*relations, "rack==a", "rack!=a")]
     check = {"command": ["true"], "timeout": "1s", "consecutive_failures": 2}
+    if "checks" in dice.features:
+        check["delay"] = dice.aside.choice(("1s", "12s"))  # a copy that is slow to get ready
     shape |= dice.some("checks", 0.4, health_check=[check | {"grace": "3s"}], readiness_check=[check])
     if "container" in shape:
         return shape  # its helpers would have to name its network

@@ -11,6 +11,7 @@ from ..world.plan import Plan
 from .days import draw_day
 from .drills import draw_drill
 from .interfaces import draw_interface_run
+from .lasting_faults import draw_lasting_fault
 from .pulls import with_drawn_pulls
 from .restores import draw_restore
 from .storms import draw_storm
@@ -19,8 +20,10 @@ SEEDS_PER_DRILL = 6
 SEEDS_PER_INTERFACE_RUN = 6
 RESTORE_SHARE = 0.07
 """The share of the seeds without a drill in which a backup is restored."""
+LASTING_SHARE = 0.18
+"""The share of the other seeds with a fault that lasts."""
 STORM_SHARE = 0.3
-"""The share of the other seeds that are storms. The rest are busy days."""
+"""The share of the remaining seeds that are storms. The rest are busy days."""
 NARROW_SHARE = 0.12
 NARROW_BYTES_PER_S = (125_000, 375_000)
 """The share of storms and days with narrow links, which have 1 or 3 Mbit/s."""
@@ -41,6 +44,8 @@ def draw_trial(seed: int) -> tuple[Trial, Plan]:
         trial = draw_restore(seed)
     elif seed % SEEDS_PER_DRILL == 0:
         trial = with_drawn_pulls(draw_drill(seed, turn=seed // SEEDS_PER_DRILL))
+    elif random.Random(f"is lasting {seed}").random() < LASTING_SHARE:
+        trial = draw_lasting_fault(seed)
     elif random.Random(f"kind {seed}").random() < STORM_SHARE:
         trial, plan = draw_storm(seed)
         return _with_drawn_rate(trial), plan

@@ -6,14 +6,17 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from .demand import has_ended_as_asked, may_have_failed, succeeded
-from .facts import IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, REQUEUE_STATUS, Facts, Instance
+from .facts import FRESH_S, IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, RECONNECT_S, REQUEUE_STATUS, Facts, Instance
 from .files import BatchFile, Group, split_condition
+from .needs import may_lack_needs
+from .outages import RECOVERY_S
 from .promises import Breach, Exemption, Promise
 from .record import NEVER, EndedBy, Job, Process, TroubleKind
 
-MAX_LIVES = 3
-"""A task that so many hosts have not lasted for will not finish on the next one. Its user may ask for more tries,
-with `retries` and `requeues`."""
+MAX_CUT_OFFS = 10
+"""So many ends of hosts under a task that had started late count as one time limit (docs/operate/pools.md)."""
+SPARE_LIVES = 2
+"""A host that its provider takes back is no time limit, and the ledger cannot tell that from the end of a lifetime."""
 REMOVAL_S = 80
 """An ephemeral host that is silent for this long may have been removed: it is unreachable after 20 s at the earliest,
 "and is removed a minute later" (docs/operate/ephemeral.md)."""
@@ -71,7 +74,7 @@ def _check_replaced(facts: Facts, instance: Instance, attempts: list[Process]) -
     for earlier, later in pairwise(attempts):
         if not earlier.works_at(later.start_s):
             continue
-        due_s = facts.calm_deadline_s(later.start_s, IN_FLIGHT_S)
+        due_s = facts.calm.on(earlier.host, later.host).deadline_s(later.start_s, IN_FLIGHT_S)
         is_there = all(due_s < facts.hosts[attempt.host].gone_s for attempt in (earlier, later))
         if is_there and due_s < facts.record.end_s and earlier.works_at(due_s) and later.works_at(due_s):
             text = f"{instance} runs on {earlier.host} and on {later.host}, although both hosts are back"
@@ -111,6 +114,10 @@ def _is_forgotten_and_released(facts: Facts, earlier: Process, later: Process) -
 
 def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
     """Whether the host of a success was there to tell of it when the next attempt was decided on."""
+    before_s = later.start_s - RECONNECT_S
+    if earlier.host != later.host and all(facts.is_absent(attempt.host, before_s) for attempt in (earlier, later)):
+        return False  # by Exemption.FIRST_HOST_BACK
+
     troubles = facts.troubles(earlier.host, earlier.start_s, later.start_s)
     is_only_away = all(trouble.kind is TroubleKind.AWAY and not trouble.is_power_cut for trouble in troubles)
     is_back = all(trouble.end_s < later.start_s for trouble in troubles)
@@ -147,15 +154,21 @@ def _check_restarts(facts: Facts, instance: Instance, group: Group, attempts: li
         for answer in (facts.record.answers if lives else ())
         for problem in answer.problems
     )
-    if len(lives) >= MAX_LIVES + group.retries + group.requeues and not is_told:
+    whole_lives = sum(_is_from_hosts_start(facts, attempt) for attempt in lives)
+    time_limits = max(whole_lives - SPARE_LIVES, (len(lives) - SPARE_LIVES) // MAX_CUT_OFFS)
+    if time_limits > group.retries + group.requeues and not is_told:
         text = f"{instance} has outlived {len(lives)} hosts of a pool, and was started on yet another"
         yield Breach(Promise.RESTARTS_ARE_BOUNDED, attempts[-1].start_s, text)
 
 
 def _has_outlived_host(facts: Facts, process: Process) -> bool:
     host = facts.hosts[process.host]
-    has_had_it_all = process.start_s <= host.since_s + PATIENCE_S and process.end_s >= host.ends_s - PATIENCE_S
-    return "pool" in host.attributes and has_had_it_all and not process.has_succeeded
+    return "pool" in host.attributes and process.end_s >= host.ends_s - PATIENCE_S and not process.has_succeeded
+
+
+def _is_from_hosts_start(facts: Facts, process: Process) -> bool:
+    host = facts.hosts[process.host]
+    return process.start_s <= host.since_s + min(FRESH_S, (host.ends_s - host.since_s) / 5)
 
 
 # -- the whole batch --------------------------------------------------------------------------------------------------
@@ -197,8 +210,13 @@ def _may_end_unfinished(facts: Facts, job: Job, file: BatchFile) -> bool:
         return True
     if facts.record.has_teams and " error: " in job.outcome:
         return True  # its owner lacks a right, and the judge does not know the access table
-    is_troubled = not facts.is_calm(job.submitted_s, job.ended_s)
-    if is_troubled and ("agents in a row" in job.outcome or (job.is_attached and job.ended_s >= MIN_FAILOVER_S)):
+    if any(may_lack_needs(facts, job, group, job.ended_s) for group in file.task):
+        return True
+    if job.is_attached and job.ended_s >= MIN_FAILOVER_S and not facts.is_calm(job.submitted_s, job.ended_s):
+        return True
+
+    troubled = [host for host in facts.hosts if facts.troubles(host, job.submitted_s - RECOVERY_S, job.ended_s)]
+    if "agents in a row" in job.outcome and any(0 < group.max_agent_losses <= len(troubled) for group in file.task):
         return True  # an attempt that was lost before its start is in no ledger
     return may_have_failed(facts, job, job.ended_s)
 
@@ -303,11 +321,12 @@ def _check_gang(facts: Facts, job: Job, group: Group) -> Iterator[Breach]:
 
     for process in processes:
         due_s = facts.calm_deadline_s(process.end_s, PATIENCE_S)
-        if facts.hosts[process.host].gone_s <= due_s:  # by Exemption.GANG_AWAITS_HOST
+        if facts.is_absent(process.host, due_s):  # by Exemption.GANG_AWAITS_HOST
             due_s = facts.calm_deadline_s(process.end_s, facts.record.outage_window_s + PATIENCE_S)
         if process.has_succeeded or due_s > facts.record.end_s:
             continue
         peers = (other for other in processes if other.start_s < process.end_s and other.works_at(due_s))
+        peers = (other for other in peers if not facts.is_written_off(other, due_s))
         peer = next((other for other in peers if abs(other.start_s - process.start_s) < IN_FLIGHT_S), None)
         if peer is not None:
             text = f"rank {peer.index} of {job.name} runs on, although rank {process.index} has ended without success"

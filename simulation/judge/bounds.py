@@ -129,8 +129,7 @@ def _check_placement(facts: Facts, job: Job, process: Process) -> Iterator[Breac
         yield Breach(Promise.PLACEMENT_HOLDS, process.start_s, f"{name} ran with less than it had asked for")
 
     cordons = facts.cordons(host.name, process.start_s, process.start_s)
-    has_volume = getattr(shapes[0], "volume", None) or getattr(shapes[0], "mounts", None)
-    if cordons and not facts.is_daemon(process) and not has_volume:
+    if cordons and not facts.is_daemon(process) and not shapes[0].uses_volumes:
         from_s = facts.decided_after_s(process.start_s)
         if any(cordon.done_s < from_s and cordon.is_binding_at(process.start_s) for cordon in cordons):
             yield Breach(Promise.PLACEMENT_HOLDS, process.start_s, f"{name} started on {host.name}, which was cordoned")
@@ -176,7 +175,7 @@ def _check_time_limit(facts: Facts, job: Job, process: Process) -> Iterator[Brea
     due_s = max(process.start_s + max(limits_s) * SLOW_CLOCK, job.versions[-1].done_s) + IN_FLIGHT_S
     troubles = facts.troubles(process.host, process.start_s, NEVER)
     if troubles or len(job.versions) > 1:
-        due_s = facts.calm_deadline_s(due_s, IN_FLIGHT_S)
+        due_s = facts.calm.on(process.host).deadline_s(due_s, IN_FLIGHT_S)
     if due_s < min(process.works_until_s, facts.record.end_s, facts.hosts[process.host].gone_s):
         text = f"{facts.instance_of[process]} ran on beyond its time limit of {max(limits_s):g} s"
         yield Breach(Promise.LIMITS_HOLD, due_s, text)
@@ -194,7 +193,7 @@ def _check_idle_limit(facts: Facts, process: Process) -> Iterator[Breach]:
     # An agent that has restarted counts anew.
     troubles = facts.troubles(process.host, process.start_s, process.works_until_s)
     from_s = max([process.start_s, *(trouble.end_s for trouble in troubles)])
-    due_s = facts.calm_deadline_s(from_s, 1.5 * limit_s * SLOW_CLOCK + IN_FLIGHT_S)
+    due_s = facts.calm.on(process.host).deadline_s(from_s, 1.5 * limit_s * SLOW_CLOCK + IN_FLIGHT_S)
     if due_s < min(process.works_until_s, facts.record.end_s, facts.hosts[process.host].gone_s):
         text = f"{facts.instance_of[process]} ran on beyond its idle limit of {limit_s:g} s"
         yield Breach(Promise.LIMITS_HOLD, due_s, text)
@@ -223,7 +222,8 @@ def _check_leftovers(facts: Facts, job: Job) -> Iterator[Breach]:
             continue
         shape = facts.shape_of(process)
         assert shape is not None
-        due_s = facts.calm_deadline_s(since_s, PATIENCE_S + MAX_SHUTDOWN_DELAY_S + seconds(shape.kill_grace))
+        patience_s = PATIENCE_S + MAX_SHUTDOWN_DELAY_S + seconds(shape.kill_grace)
+        due_s = facts.calm.on(process.host).deadline_s(since_s, patience_s)
         if due_s < min(process.end_s, facts.record.end_s, facts.hosts[process.host].gone_s):
             text = f"{facts.instance_of[process]} runs on at {process.host}, although it was ended at {since_s:.0f} s"
             yield Breach(Promise.ALL_COMES_BACK, due_s, text)

@@ -6,7 +6,10 @@ from collections.abc import Iterator
 
 from .facts import Facts, Instance
 from .files import BatchFile, Group, ServiceFile, split_condition
-from .record import EndedBy, Job, Process
+from .needs import host_of_mounts, host_of_volume, may_lack_needs
+from .outages import LASTING_S, RECOVERY_S
+from .promises import Exemption
+from .record import EndedBy, Job, Process, TroubleKind
 from .room import Request
 
 
@@ -14,14 +17,29 @@ def sure_requests(facts: Facts, job: Job, from_s: float, to_s: float) -> list[Re
     """What the job certainly waited for all the time in between, and was free to start."""
     if not (facts.is_wanted(job, from_s) and facts.is_wanted(job, to_s)) or facts.may_be_orphan(job, to_s):
         return []
+    if job.role_lost_s <= to_s:
+        return []  # by Exemption.OWNER_HAS_LEFT
     files = facts.files(job, from_s, to_s)
-    if len(files) > 1:
+    if len(files) > 1 or _excuse_by_hampered_host(facts, job, from_s, to_s):
         return []
 
     (file,) = files
     if isinstance(file, BatchFile):
         return list(_sure_of_batch(facts, job, file, from_s, to_s))
     return list(_sure_of_service(facts, job, file, from_s, to_s))
+
+
+def _excuse_by_hampered_host(facts: Facts, job: Job, from_s: float, to_s: float) -> Exemption | None:
+    """Whether a task of the job is on a host that still answers, but may be unable to report that task's end."""
+    for host in {process.host for process in facts.of_job[job]}:
+        if facts.is_absent(host, from_s):
+            continue
+        for trouble in facts.troubles(host, from_s - LASTING_S, to_s, TroubleKind.AWAY):
+            own = (process for process in facts.of_job[job] if process.host == host)
+            is_unmended = trouble.is_heard and facts.troubles(host, from_s, to_s, TroubleKind.AWAY)
+            if is_unmended and any(process.overlaps(trouble.start_s, to_s) for process in own):
+                return Exemption.HOST_KEEPS_TASKS
+    return None
 
 
 def possible_requests(facts: Facts, job: Job, from_s: float, to_s: float) -> list[Request]:
@@ -101,15 +119,18 @@ def _sure_of_batch(facts: Facts, job: Job, file: BatchFile, from_s: float, to_s:
         return
     if not all(has_ended_as_asked(facts, text, from_s) for text in file.after) or may_have_failed(facts, job, to_s):
         return
+    if any(may_lack_needs(facts, job, shape, to_s) for shape in (*file.task, *file.service)):
+        return
 
     for group in file.task:
-        processes = facts.of_group(job, group)
+        processes = [process for process in facts.of_group(job, group) if not facts.is_written_off(process, from_s)]
+        done = {process.index for process in processes if process.has_succeeded and process.end_s <= to_s}
         running = {process.index for process in processes if process.overlaps(from_s, to_s)}
-        waiting = _free_to_start(facts, job, file, group, from_s) - succeeded(facts, job, group, to_s) - running
+        waiting = _free_to_start(facts, job, file, group, from_s) - done - running
         is_throttled = 0 < group.max_running <= len(running) or (group.gang and bool(running))
         is_foreseeable = group.is_foreseeable and all(service.is_foreseeable for service in file.service)
         if waiting and is_foreseeable and not is_throttled:
-            yield _request_of(job, file, group)
+            yield _request_of(job, file, group)._replace(host=host_of_mounts(facts, job, group, from_s))
 
 
 def has_ended_as_asked(facts: Facts, text: str, time_s: float) -> bool:
@@ -126,12 +147,22 @@ def _free_to_start(facts: Facts, job: Job, file: BatchFile, group: Group, time_s
     indexes = set(group.chosen)
     for name, condition in map(split_condition, group.after):
         other = next(other for other in file.task if other.name == name)
-        missing = other.chosen - succeeded(facts, job, other, time_s)
+        missing = other.chosen - _reported_successes(facts, job, other, time_s)
         if condition == "same-index":
             indexes -= missing
         elif missing or condition == "failed":
             return set()
     return indexes
+
+
+def _reported_successes(facts: Facts, job: Job, group: Group, time_s: float) -> set[int]:
+    """Like `succeeded`, without the ends that a host may have taken into its absence."""
+    ended = (process for process in facts.of_group(job, group) if process.has_succeeded and process.end_s <= time_s)
+    return {
+        process.index
+        for process in ended
+        if process.end_s + RECOVERY_S < facts.calm.silent_since_s(process.host, time_s)
+    }
 
 
 def _may_wait(facts: Facts, job: Job, group: Group, from_s: float, to_s: float) -> bool:
@@ -153,19 +184,46 @@ def _may_wait(facts: Facts, job: Job, group: Group, from_s: float, to_s: float) 
 def _sure_of_service(facts: Facts, job: Job, file: ServiceFile, from_s: float, to_s: float) -> Iterator[Request]:
     # After a rollback, which version runs is the cluster's choice.
     shapes = [version.file for version in job.versions if isinstance(version.file, ServiceFile)]
-    is_alike = all(
-        (version.amounts, version.constraints, version.ports) == (file.amounts, file.constraints, file.ports)
-        for version in shapes
-    )
+    is_alike = all(_is_placed_alike(version, file) for version in shapes)
     if not file.is_foreseeable or not is_alike or job.ordered_s("retire", "pause") <= to_s:
+        return
+    if any(may_lack_needs(facts, job, version, to_s) for version in shapes):
         return
 
     running = [process for process in facts.of_job[job] if process.overlaps(from_s, to_s)]
-    if file.every_host:
+    running = [process for process in running if not facts.is_written_off(process, from_s)]
+    if file.uses_volumes:
+        yield from _sure_of_volume_user(facts, job, file, running, from_s)
+    elif file.every_host:
         served = {process.host for process in running}
         yield from (Request(job, file, host=host) for host in facts.hosts if host not in served)
     elif len(running) < file.fewest and _has_its_driver(facts, file, from_s, to_s):
         yield Request(job, file)
+
+
+def _is_placed_alike(file: ServiceFile, other: ServiceFile) -> bool:
+    keys = ("amounts", "constraints", "ports", "fixed_ports", "volume", "mounts")
+    return all(getattr(file, key) == getattr(other, key) for key in keys)
+
+
+def _sure_of_volume_user(
+    facts: Facts, job: Job, file: ServiceFile, running: list[Process], time_s: float
+) -> Iterator[Request]:
+    """A copy runs where its volumes are, by Exemption.AWAITS_VOLUME."""
+    if file.every_host or len(running) >= file.fewest or (file.volume and file.mounts):
+        return
+    if file.mounts:
+        if host := host_of_mounts(facts, job, file, time_s):
+            yield Request(job, file, host=host)
+        return
+
+    for index in sorted(set(range(file.fewest)) - {copy.index for copy in running}):
+        earlier = (copy for copy in facts.attempts.get(Instance(job, "", index), ()) if copy.start_s <= time_s)
+        volume = next((volume for copy in earlier for volume in copy.volumes), "")
+        if not volume:
+            yield Request(job, file, is_host_unknown=True)
+        elif host := host_of_volume(facts, volume, time_s):
+            yield Request(job, file, host=host)
 
 
 def _has_its_driver(facts: Facts, file: ServiceFile, from_s: float, to_s: float) -> bool:

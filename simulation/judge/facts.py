@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from ...protocol.messages.hosts import Pool
 from ...protocol.messages.quotas import Quota
 from ...protocol.validation.quotas import lineage
+from .calm import Calms
 from .files import BatchFile, Group, JobFile, ServiceFile, Shape
-from .outages import RECOVERY_S, calm_deadline_s, recovered_s, ridden_out, suspicions, waits_after_restores
+from .outages import RECOVERY_S, ridden_out
 from .record import NEVER, Cordon, EndedBy, Host, Job, Process, Record, Trouble, TroubleKind, in_force
 
 RECONNECT_S = 10
@@ -76,9 +77,7 @@ class Facts:
         for trouble in record.troubles:
             self._troubles_of[trouble.host].append(trouble)
         self._ridden_out = ridden_out(record)
-        delays = [*record.troubles, *suspicions(record), *waits_after_restores(record)]
-        #: The troubles, and the times in which the leader waits for lost hosts; in the order of their starts.
-        self._delays = sorted(delays, key=lambda trouble: trouble.start_s)
+        self.calm = Calms(record)
 
     def _add_process(self, process: Process) -> None:
         self.on_host[process.host].append(process)
@@ -191,7 +190,7 @@ class Facts:
         """Whether the order to kill the process was lost with a leader: it still works, long after calm returned."""
         if not (process.works_at(time_s) and self.troubles("", process.ordered_s, time_s, TroubleKind.LEADER)):
             return False
-        return self.calm_deadline_s(process.ordered_s, MAX_SHUTDOWN_DELAY_S + IN_FLIGHT_S) < time_s
+        return self.calm.on(process.host).deadline_s(process.ordered_s, MAX_SHUTDOWN_DELAY_S + IN_FLIGHT_S) < time_s
 
     # -- operators' orders ------------------------------------------------------------------------------------------
 
@@ -226,12 +225,23 @@ class Facts:
         return any(sickness.start_s <= to_s and sickness.end_s + sickness.notice_s >= from_s for sickness in own)
 
     def is_calm(self, from_s: float, to_s: float) -> bool:
-        """Whether nothing has gone wrong anywhere in between, and the cluster has had time to recover before."""
-        return not any(trouble.start_s <= to_s and recovered_s(trouble) >= from_s for trouble in self._delays)
+        """Whether nothing has gone wrong anywhere in between; see calm.py for narrower questions."""
+        return self.calm.everywhere.holds(from_s, to_s)
 
     def calm_deadline_s(self, since_s: float, patience_s: float) -> float:
         """The time by which the cluster has had `patience_s` in one piece without trouble, from `since_s` on."""
-        return calm_deadline_s(self._delays, since_s, patience_s)
+        return self.calm.everywhere.deadline_s(since_s, patience_s)
+
+    def is_absent(self, host: str, time_s: float) -> bool:
+        """Whether the host is lost, or has been silent for five minutes."""
+        return self.hosts[host].gone_s <= time_s or self.calm.silent_since_s(host, time_s) < NEVER
+
+    def is_written_off(self, process: Process, time_s: float) -> bool:
+        """Whether its host fell silent before it had reported the process's end, five minutes or more ago."""
+        silent_s = self.calm.silent_since_s(process.host, time_s)
+        if process.has_succeeded and process.end_s > silent_s - IN_FLIGHT_S:
+            return process.finished_s > silent_s  # the write of this very end may be the one that hangs
+        return process.end_s > silent_s
 
     def decided_after_s(self, time_s: float) -> float:
         """The earliest time at which something that a host did at `time_s` may have been decided."""
@@ -248,6 +258,7 @@ class Facts:
         # The trouble may have begun before the start, if that was under way.
         troubles = self.troubles(process.host, process.start_s - RECOVERY_S, time_s)
         troubles = [trouble for trouble in troubles if trouble not in self._ridden_out]
+        troubles = [trouble for trouble in troubles if trouble.kind is not TroubleKind.PULL]
         if any(trouble.kind is TroubleKind.LOSS for trouble in troubles):
             return True
         if any(cordon.is_removal for cordon in self.cordons(process.host, process.start_s, time_s)):

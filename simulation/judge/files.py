@@ -29,6 +29,11 @@ def seconds(duration: Quantity) -> float:
     return duration_ms(duration, "duration") / 1_000
 
 
+def names_service(text: str) -> bool:
+    """Whether the text has a variable such as `{{ service.db.address }}`."""
+    return _SERVICE.search(text) is not None
+
+
 class Comparison(NamedTuple):
     """A constraint such as `rack==a`."""
 
@@ -71,6 +76,8 @@ class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
     readiness_check: Any = None
     container: Any = None
     secrets: tuple[str, ...] = ()
+    secret_env: dict[str, str] = {}
+    mounts: tuple[str, ...] = ()
     sidecar: tuple[dict[str, Any], ...] = ()
     init: tuple[dict[str, Any], ...] = ()
 
@@ -108,10 +115,18 @@ class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
         return bool(self.ports)
 
     @property
+    def uses_volumes(self) -> bool:
+        return bool(self.mounts)
+
+    @property
+    def has_checks(self) -> bool:
+        return bool(self.health_check or self.readiness_check)
+
+    @property
     def names_services(self) -> bool:
         """Whether it is given the address of another service, or may be."""
         texts = (self.shell, *self.command, *self.env.values())
-        return bool(self.template) or any(_SERVICE.search(text) for text in texts)
+        return bool(self.template) or any(map(names_service, texts))
 
     @property
     def awaited_services(self) -> set[str]:
@@ -128,7 +143,7 @@ class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
     def is_foreseeable(self) -> bool:
         """Whether the judge can tell where it fits. If not, nothing is promised about the time of its start."""
         read = len(self.comparisons) - bool(self.limits) + len(self.distances)
-        has_more = self.sidecar or self.init or self.container or self.secrets or self.names_services
+        has_more = self.sidecar or self.init or self.names_services
         return read == len(self.constraints) and not has_more
 
     def suits(self, attributes: Mapping[str, str]) -> bool:
@@ -160,7 +175,6 @@ class Group(Shape, kw_only=True, dict=True, eq=False):
     exclusive: bool = False
     gang: bool = False
     revocable: bool | str = False
-    mounts: tuple[str, ...] = ()
 
     @cached_property
     def chosen(self) -> frozenset[int]:
@@ -182,7 +196,7 @@ class Group(Shape, kw_only=True, dict=True, eq=False):
 
     @property
     def is_foreseeable(self) -> bool:
-        return super().is_foreseeable and not self.revocable and not self.mounts
+        return super().is_foreseeable and not self.revocable
 
 
 class Scale(msgspec.Struct, kw_only=True):
@@ -197,6 +211,7 @@ class Update(msgspec.Struct, kw_only=True):
 
     order: str = ""
     start_within: Quantity = "5m"
+    healthy_after: Quantity = "2s"
     canary: int = 0
 
 
@@ -216,7 +231,6 @@ class ServiceFile(Shape, kw_only=True, dict=True, eq=False):
     kill_grace: Quantity = "10s"
     update: Update = msgspec.field(default_factory=Update)
     volume: Any = None
-    mounts: tuple[str, ...] = ()
 
     @property
     def fewest(self) -> int:
@@ -240,8 +254,14 @@ class ServiceFile(Shape, kw_only=True, dict=True, eq=False):
         return bool(self.volume or self.fixed_ports or self.at_most_one or self.container)
 
     @property
-    def is_foreseeable(self) -> bool:
-        return super().is_foreseeable and not self.volume and not self.mounts
+    def uses_volumes(self) -> bool:
+        return bool(self.volume or self.mounts)
+
+    @property
+    def volume_disk(self) -> int:
+        """The disk that the volumes of one copy take, as in `amounts`."""
+        tables = [self.volume] if isinstance(self.volume, dict) else self.volume or ()
+        return sum(milli_of("disk", table["size"], sized=True) for table in tables)
 
 
 class BatchFile(msgspec.Struct, kw_only=True, eq=False):

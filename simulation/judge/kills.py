@@ -8,6 +8,7 @@ from .demand import possible_requests
 from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
 from .files import BatchFile, Group, ServiceFile, seconds
 from .promises import Breach, Exemption, Promise
+from .readiness import could_take_over, was_serving
 from .record import NEVER, EndedBy, Job, Process, TroubleKind
 from .room import LEAVING_S, Request, Room
 from .sweeps import excuse_of_stop
@@ -36,6 +37,8 @@ def _breach_of(facts: Facts, process: Process) -> Breach:
     text = f"{facts.instance_of[process]} was killed on {process.host} by {process.ended_by}"
     if process.ended_by is not EndedBy.PREEMPTION and facts.may_be_given_up(process, process.signalled_s):
         text += " when that host had returned, although nothing had replaced it"
+    elif process.ended_by is EndedBy.SCHEDULER and process.readiness and not facts.instance_of[process].group:
+        text += ", without a cause and without a ready replacement"
     else:
         text += ", without a cause"
     return Breach(Promise.KILLS_HAVE_CAUSES, process.signalled_s, text)
@@ -102,10 +105,8 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
     is_replaced = any(other.start_s < process.end_s for other in later)
     for cordon in facts.cordons(host.name, process.start_s, time_s):
         is_due = cordon.deadline_s < NEVER and (cordon.deadline_s - warning_s <= time_s or facts.has_wrong_clock())
-        if is_due and (is_replaced or not _must_be_replaced_first(facts, process)):
-            return Exemption.DRAIN
-        if is_due and process.ordered_s < process.start_s + IN_FLIGHT_S:
-            return Exemption.NOT_READY_YET
+        if is_due and (cause := _cause_in_drain(facts, process, later)):
+            return cause
 
     is_shrinking = "pool" in host.attributes and facts.is_pool_shrinking(host.attributes["pool"], time_s)
     is_daemon = facts.is_daemon(process)  # it does not keep an idle host
@@ -116,8 +117,8 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
     has_lost_gpu = any(process.start_s <= loss_s <= time_s - GPU_PATIENCE_S for loss_s in host.gpu_losses_s)
     if has_lost_gpu and shape.gpus and process.ended_by is EndedBy.AGENT:
         return Exemption.GPU_HAS_GONE
-    has_check = shape.health_check or shape.readiness_check
-    if has_check and facts.troubles(host.name, process.start_s - IN_FLIGHT_S, time_s, TroubleKind.LAUNCH):
+    has_bad_probes = facts.troubles(host.name, process.start_s - IN_FLIGHT_S, time_s, TroubleKind.LAUNCH)
+    if shape.has_checks and has_bad_probes and (process.ended_by is EndedBy.AGENT or not was_serving(facts, process)):
         return Exemption.UNHEALTHY
     if shape.has_doubtful_check and process.ended_by is EndedBy.AGENT:
         return Exemption.UNHEALTHY
@@ -129,6 +130,17 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
     if process.ended_by is EndedBy.AGENT and _may_be_removed(facts, process):
         return Exemption.HOST_WAS_REMOVED
     return None
+
+
+def _cause_in_drain(facts: Facts, process: Process, later: list[Process]) -> Exemption | None:
+    if not _must_be_replaced_first(facts, process) or any(could_take_over(facts, other, process) for other in later):
+        return Exemption.DRAIN
+
+    shape = facts.shape_of(process)
+    assert shape is not None
+    is_new = process.ordered_s < process.start_s + IN_FLIGHT_S
+    may_be_unready = shape.has_checks or shape.sidecar or any(other.start_s < process.end_s for other in later)
+    return Exemption.NOT_READY_YET if is_new or (may_be_unready and not was_serving(facts, process)) else None
 
 
 def _has_started_after_replacement(facts: Facts, process: Process) -> bool:
@@ -150,13 +162,11 @@ def _may_be_removed(facts: Facts, process: Process) -> bool:
 
 
 def _must_be_replaced_first(facts: Facts, process: Process) -> bool:
-    """Whether it is a copy that its service may stop for a drain only after a replacement has started."""
+    """Whether it is a copy that its service may stop for a drain only when a replacement is ready."""
     job = facts.job_of(process)
     if job is None or process.ended_by is not EndedBy.SCHEDULER or not isinstance(job.file, ServiceFile):
         return False
     files = facts.service_files(job, 0, process.signalled_s)
-    if any(file.readiness_check or file.health_check for file in files):
-        return False  # a drain must leave only ready copies, and the ledger does not say which were
     return not any(
         file.scale or file.every_host or file.stops_first or file.min_instances is not None for file in files
     )
@@ -192,6 +202,8 @@ def _has_lost_a_rank(facts: Facts, job: Job, group: Group, process: Process) -> 
     peers = [other for other in facts.of_group(job, group) if other.overlaps(process.start_s - IN_FLIGHT_S, time_s)]
     if len({peer.index for peer in peers}) < len(group.chosen):
         return not facts.is_calm(process.start_s, time_s)
+    if any(facts.is_written_off(process, peer.ordered_s) for peer in peers if peer is not process):
+        return True  # the other ranks have waited for its host in vain, by Exemption.GANG_AWAITS_HOST
     for peer in peers:
         is_taken = peer.ended_by is not EndedBy.SCHEDULER and not peer.has_succeeded
         if peer is not process and (facts.may_be_given_up(peer, time_s) or (is_taken and peer.works_until_s <= time_s)):
@@ -277,9 +289,14 @@ def _cause_in_update(facts: Facts, job: Job, process: Process, siblings: list[Pr
     files = facts.service_files(job, 0, time_s)
     if any(file.stops_first for file in files):
         return Exemption.STOP_FIRST
-    if any(process.start_s < peer.start_s <= time_s for peer in siblings):
+    is_serving = was_serving(facts, process)
+    later = [peer for peer in siblings if process.start_s < peer.start_s <= time_s]
+    if any(not is_serving or could_take_over(facts, peer, process) for peer in later):
         return Exemption.UPDATE
-    if any(peer.overlaps(process.start_s, process.start_s) for peer in siblings):
+
+    decided_s = facts.decided_after_s(min(process.ordered_s, time_s))
+    earlier = (peer for peer in siblings if peer.overlaps(process.start_s, process.start_s))
+    if any(not is_serving or peer.ended_by is not EndedBy.SCHEDULER or peer.ordered_s >= decided_s for peer in earlier):
         return Exemption.FAILED_UPDATE  # it was a replacement, and the copy before it has stayed
     return None
 
@@ -413,7 +430,7 @@ def _check_need(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
     from_s = min(victim.ordered_s, victim.signalled_s)
     shape = facts.shape_of(victim)
     attempts = facts.attempts[facts.instance_of[victim]]
-    again = next((attempt for attempt in attempts if attempt.start_s > victim.start_s), None)
+    again = next((attempt for attempt in attempts if attempt.start_s > max(victim.start_s, from_s)), None)
     if again is None or again.host != victim.host or again.start_s > victim.end_s + PATIENCE_S:
         return
     if facts.record.has_other_frameworks or facts.record.quotas or (isinstance(shape, Group) and shape.revocable):

@@ -11,6 +11,8 @@ RECOVERY_S = 40
 host."""
 LOST_MESSAGE_S = 1_000
 """The same after a lost message, which a scheduler may notice only when it reconciles, every 15 minutes."""
+LASTING_S = 300
+"""A host or a minority of the masters that has been in trouble for this long counts as absent."""
 TOGETHER_S = 2
 """Outages of several hosts whose starts and ends are this close are one outage."""
 _OF_CONTACT = (TroubleKind.AWAY, TroubleKind.LOSS, TroubleKind.MESSAGE, TroubleKind.LEADER)

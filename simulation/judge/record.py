@@ -47,6 +47,13 @@ class FileLoss(msgspec.Struct, frozen=True):
     was_disk_full: bool = False
 
 
+class Span(msgspec.Struct, frozen=True):
+    """A stretch of time."""
+
+    start_s: float
+    end_s: float = NEVER
+
+
 class Process(msgspec.Struct, kw_only=True, eq=False):
     """One line of the ledger: a command that a host has really started."""
 
@@ -73,6 +80,8 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
     finished_s: float = NEVER
     """When its host first reported it as finished."""
     file_loss: FileLoss | None = None
+    readiness: tuple[Span, ...] | None = None
+    """When the probes of its checks said that it could serve clients. None if it was not probed."""
 
     @property
     def is_helper(self) -> bool:
@@ -142,6 +151,8 @@ class Host(msgspec.Struct, kw_only=True, eq=False):
     """The end that an ephemeral host was told of."""
     gone_s: float = NEVER
     """When it was switched off for good."""
+    quit_s: float = NEVER
+    """When its agent last exited although nobody had stopped it."""
     stops: tuple[Stop, ...] = ()
     gpu_losses_s: tuple[float, ...] = ()
     """When one of its GPUs has disappeared."""
@@ -182,6 +193,9 @@ class Trouble(msgspec.Struct, eq=False):
     start_s: float
     end_s: float = NEVER
     is_power_cut: bool = False
+    is_heard: bool = False
+    """For AWAY: the agent still answers and writes, so the host keeps its tasks. Its launcher stands still, or its disk
+    is full."""
 
 
 class Sickness(msgspec.Struct, frozen=True):
@@ -259,6 +273,14 @@ class TimeLimitOrder(Order, kw_only=True, eq=False):
     limit: TimeLimit
 
 
+class SecretOrder(Order, kw_only=True, eq=False):
+    """`secret set` or `secret remove`."""
+
+    role: str
+    name: str
+    is_removal: bool = False
+
+
 class PoolOrder(Order, kw_only=True, eq=False):
     """`apply` of a pool's file, or `pool remove` if there is no `pool`."""
 
@@ -290,6 +312,8 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
     cron_id: str = ""
     scheduled: str = ""
     """For the run of a cron job: that job's id, and the time of the run as its tasks are told."""
+    role_lost_s: float = NEVER
+    """When the access table first denied its owner its role."""
     ended_s: float = NEVER
     outcome: str = ""
 
@@ -350,6 +374,8 @@ class Record(msgspec.Struct, kw_only=True):
     processes: list[Process] = []
     """The ledger, in the order of the starts."""
     image_waits: list[ImageWait] = []
+    held_rooms: list[Process] = []
+    """Stand-ins for the tasks that had their room, and waited there for an image or for a service's address."""
     hosts: list[Host] = []
     jobs: list[Job] = []
     troubles: list[Trouble] = []
@@ -359,6 +385,7 @@ class Record(msgspec.Struct, kw_only=True):
     volume_copies: list[VolumeCopy] = []
     quotas: list[QuotaOrder] = []
     time_limits: list[TimeLimitOrder] = []
+    secrets: list[SecretOrder] = []
     pools: list[PoolOrder] = []
     rentals: list[Rental] = []
     answers: list[StatusAnswer] = []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .facts import Facts
+from .facts import RECONNECT_S, Facts
 from .promises import Breach, Exemption, Promise
 from .record import NEVER, FileLoss, Process
 
@@ -31,3 +31,13 @@ def _is_early(facts: Facts, process: Process, loss: FileLoss) -> bool:
 
 def _excuse_of_loss(loss: FileLoss) -> Exemption | None:
     return Exemption.DISK_WAS_FULL if loss.was_disk_full else None
+
+
+def check_returns(facts: Facts) -> Iterator[Breach]:
+    """Yield a breach for each lasting host that is turned away after a long absence, and with it all its files."""
+    for silence in facts.calm.silences:
+        host = facts.hosts[silence.host]
+        is_removed = any(cordon.is_removal for cordon in facts.cordons(host.name, 0, host.quit_s))
+        if silence.end_s <= host.quit_s < silence.end_s + RECONNECT_S and not is_removed and not facts.record.restores:
+            text = f"{host.name} has returned, and was shut out with its files, although nobody had removed it"
+            yield Breach(Promise.RESULTS_ARE_KEPT, host.quit_s, text)

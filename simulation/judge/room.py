@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from functools import reduce
-from itertools import takewhile
+from itertools import chain, takewhile
 from operator import or_
 from typing import NamedTuple
 
 from .facts import Facts, is_within
 from .files import Group, ServiceFile, Shape, seconds
+from .outages import RECOVERY_S
 from .promises import Exemption
 from .record import EndedBy, Host, Job, Process, TroubleKind
 
@@ -35,7 +36,9 @@ class Request(NamedTuple):
     workers: Sequence[ServiceFile] = ()
     """The services whose minimum starts together with it."""
     host: str = ""
-    """The only host that will do, for a service with `every_host`."""
+    """The only host that will do, for a service with `every_host` or a task with a volume."""
+    is_host_unknown: bool = False
+    """Whether the task's volume has never been used. It may have been made on any lasting host, or on none yet."""
     avoids_failing_hosts: bool = True
     """Whether a host on which the job has failed repeatedly is ruled out. The cluster may avoid it, but need not."""
 
@@ -66,9 +69,9 @@ class Room:
     def during(cls, facts: Facts, from_s: float, to_s: float) -> Room:
         """The room that was free all the time in between."""
         hosts = [host for host in facts.record.hosts if is_open(facts, host, from_s, to_s)]
-        return cls(
-            facts, hosts, (process for process in facts.record.processes if process.overlaps(from_s, to_s)), to_s
-        )
+        holders = chain(facts.record.processes, facts.record.held_rooms)
+        present = (process for process in holders if process.overlaps(from_s, to_s))
+        return cls(facts, hosts, (process for process in present if not facts.is_written_off(process, from_s)), to_s)
 
     def without(self, processes: Iterable[Process]) -> Room:
         """The room that there would be if these processes had ended."""
@@ -102,6 +105,8 @@ class Room:
         counts = self._count_on_hosts(request)
         if self._count_within_distances(request, counts) < request.count:
             return False
+        if request.is_host_unknown:
+            return self._fits_wherever_its_volume_is(request)
         if not request.workers:
             return True
 
@@ -113,6 +118,17 @@ class Room:
     def hosts_for(self, request: Request) -> list[Host]:
         """The hosts that have room for one of the request's tasks."""
         return list(self._count_on_hosts(request))
+
+    def _fits_wherever_its_volume_is(self, request: Request) -> bool:
+        facts = self.facts
+        files = (file for job, _ in facts.services for file in facts.service_files(job, 0, self.time_s))
+        disk = request.shape.amounts["disk"] + sum(file.volume_disk * file.most for file in files)
+        lasting = [host for host in facts.record.hosts if not host.is_ephemeral and host.since_s <= self.time_s]
+        for host in lasting:
+            there = request._replace(host=host.name, is_host_unknown=False)
+            if not self.has_space(there) or self._free[host.name]["disk"] < disk:
+                return False
+        return bool(lasting) and not any("disk" in quota.limits for quota in facts.quotas(0, self.time_s))
 
     def _fits_beside_driver(self, request: Request, workers: ServiceFile, host: Host) -> bool:
         driver = Process(
@@ -275,7 +291,8 @@ def _kept_for_rollback(facts: Facts, copies: list[Process], time_s: float) -> li
 def is_open(facts: Facts, host: Host, from_s: float, to_s: float) -> bool:
     """Whether a host was there to take work all the time in between."""
     is_there = host.since_s + JOINING_S <= from_s and to_s < min(host.gone_s, host.ends_s - LEAVING_S)
-    return is_there and closure_of(facts, host, from_s, to_s) is None
+    is_away = facts.troubles(host.name, from_s - RECOVERY_S, to_s, TroubleKind.AWAY)
+    return is_there and not is_away and closure_of(facts, host, from_s, to_s) is None
 
 
 def closure_of(facts: Facts, host: Host, from_s: float, to_s: float) -> Exemption | None:
@@ -284,6 +301,8 @@ def closure_of(facts: Facts, host: Host, from_s: float, to_s: float) -> Exemptio
         return Exemption.CORDON
     if facts.may_be_sick(host.name, from_s - JOINING_S, to_s):
         return Exemption.SICK_HOST
+    if facts.troubles(host.name, from_s - JOINING_S, to_s, TroubleKind.REST):
+        return Exemption.HOST_RESTS
     if host.name in facts.record.reserved_hosts:
         return Exemption.RESERVED
     if facts.troubles(host.name, 0, to_s, TroubleKind.LAUNCH):

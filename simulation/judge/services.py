@@ -8,6 +8,7 @@ from itertools import combinations, pairwise
 
 from .facts import IN_FLIGHT_S, PATIENCE_S, Facts, Instance
 from .files import BatchFile, ServiceFile, seconds
+from .needs import host_of_mounts, may_lack_needs
 from .promises import Breach, Promise
 from .record import NEVER, EndedBy, Job, Process, Version
 from .room import Request, Room
@@ -67,6 +68,7 @@ def _check_count(facts: Facts, job: Job) -> Iterator[Breach]:
     for _, to_s in facts.steps():
         from_s = to_s - 2 * PATIENCE_S
         copies = [process for process in facts.of_job[job] if process.start_s <= from_s and process.works_at(to_s)]
+        copies = [copy for copy in copies if not facts.is_written_off(copy, to_s)]
         files = facts.service_files(job, from_s, to_s)
         if any(file.update.canary for file in files) or len(copies) < 2 or not facts.is_calm(from_s, to_s):
             continue
@@ -89,15 +91,18 @@ def _check_update(facts: Facts, job: Job, version: Version) -> Iterator[Breach]:
     to_s = from_s + min(seconds(file.update.start_within), 2 * PATIENCE_S)
     if not _is_plain_update(job, version, to_s) or not file.is_foreseeable or file.every_host or file.stops_first:
         return
-    if to_s > facts.record.end_s or not facts.is_calm(from_s, to_s) or not facts.is_wanted(job, to_s):
+    if to_s > facts.record.end_s or not facts.calm.for_starts.holds(from_s, to_s) or not facts.is_wanted(job, to_s):
+        return
+    if file.volume or may_lack_needs(facts, job, file, to_s):
         return
     old = [process for process in facts.of_job[job] if process.works_at(from_s) and process.works_at(to_s)]
+    old = [copy for copy in old if facts.calm.on(copy.host).holds(from_s, to_s)]
     if len(old) < max(1, file.fewest) or facts.record.has_other_frameworks or to_s - from_s < PATIENCE_S:
         return
     if any(process.command == file.command and process.start_s <= to_s for process in facts.of_job[job]):
         return
 
-    request = Request(job, file)
+    request = Request(job, file, host=host_of_mounts(facts, job, file, to_s))
     text = f"the update of {job.name} at {version.sent_s:.0f} s started no copy"
     others = (
         process for process in facts.record.processes if from_s + IN_FLIGHT_S < process.start_s < to_s - IN_FLIGHT_S

@@ -1,14 +1,16 @@
-"""Judges the hosts whose health check fails: such a host takes no new work, and `status` says so."""
+"""Judges the hosts whose health check fails, or that keep crashing: such a host takes no new work."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .facts import IN_FLIGHT_S, PATIENCE_S, Facts
+from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, Facts
 from .promises import Breach, Promise
-from .record import Sickness, TroubleKind
+from .record import EndedBy, Host, Sickness, TroubleKind
 
 PROBLEMS = ("agent-health-check", "agent-unchecked")
+MAX_REST_S = 3_600
+DAY_S = 86_400
 
 
 def check_sick_hosts(facts: Facts) -> Iterator[Breach]:
@@ -16,6 +18,32 @@ def check_sick_hosts(facts: Facts) -> Iterator[Breach]:
     for sickness in facts.record.sicknesses:
         yield from _check_starts(facts, sickness)
         yield from _check_status(facts, sickness)
+    for host in facts.record.hosts:
+        yield from _check_rest(facts, host)
+
+
+def _check_rest(facts: Facts, host: Host) -> Iterator[Breach]:
+    """After its third crash under tasks, a host rests for twice as long as it had stayed up."""
+    if host.stops or facts.cordons(host.name, 0, facts.record.end_s) or facts.has_wrong_clock():
+        return
+
+    processes = facts.on_host[host.name]
+    uptimes_s: dict[float, float] = {}
+    for process in processes:
+        if process.ended_by is EndedBy.POWER_CUT:
+            uptimes_s.setdefault(process.end_s, process.end_s - process.start_s)
+
+    crashes_s = sorted(uptimes_s)
+    for first_s, third_s in zip(crashes_s, crashes_s[2:], strict=False):
+        until_s = third_s + min(2 * uptimes_s[third_s], MAX_REST_S) * CLOCK_TOLERANCE
+        early = next((process for process in processes if third_s < process.start_s < until_s), None)
+        if early is None or early.start_s - first_s > DAY_S:
+            continue
+        # Each further crash begins another rest, which may be shorter.
+        if sum(trouble.is_power_cut for trouble in facts.troubles(host.name, third_s, early.start_s)) == 1:
+            text = f"{early.task_id} started on {host.name}, which had just crashed for the third time"
+            yield Breach(Promise.SICK_HOSTS_REST, early.start_s, text)
+            return
 
 
 def _check_starts(facts: Facts, sickness: Sickness) -> Iterator[Breach]:
@@ -45,6 +73,6 @@ def _check_status(facts: Facts, sickness: Sickness) -> Iterator[Breach]:
         from_s = answer.time_s - sickness.notice_s - PATIENCE_S
         is_due = sickness.start_s <= from_s and answer.time_s < min(sickness.end_s, facts.hosts[sickness.host].gone_s)
         is_told = any(problem.kind in PROBLEMS for problem in answer.problems)
-        if is_due and not is_told and facts.is_calm(from_s, answer.time_s):
+        if is_due and not is_told and facts.calm.on(sickness.host).holds(from_s, answer.time_s):
             yield Breach(Promise.STATUS_TELLS, answer.time_s, f"{sickness.host} is sick, and `status` does not say so")
             return

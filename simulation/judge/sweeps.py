@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from .demand import may_have_failed, possible_failures
 from .facts import Facts, Instance
 from .files import BatchFile, Group
+from .needs import may_lack_needs
 from .outages import RECOVERY_S
 from .promises import Breach, Exemption, Promise
 from .record import Job, Process
@@ -49,6 +50,9 @@ def check_sweeps(facts: Facts) -> Iterator[Breach]:
         if not job.outcome.startswith("failed") or job.ordered_s("cancel", "cancel-task") <= job.ended_s:
             continue
         if _may_lack_attempts(facts, job, job.ended_s) or facts.record.time_limits:
+            continue
+
+        if any(may_lack_needs(facts, job, group, job.ended_s) for group in file.task):
             continue
 
         for group in file.task:

@@ -97,8 +97,9 @@ def _delayed_start_s(room: Room, request: Request, process: Process) -> float:
     ends_s = {other: _latest_end_s(facts, other, room.time_s) for other in room.processes}
     for other in room.processes:
         # A task without a limit that has passed the job must fit beside the job, since it may outlast all others.
+        # One that is being killed cannot.
         owner = facts.job_of(other)
-        is_new = other.start_s > room.time_s - 2 * IN_FLIGHT_S
+        is_new = other.start_s > room.time_s - 2 * IN_FLIGHT_S and other.signalled_s > room.time_s
         if is_new and owner is not None and _comes_after(owner, request.job) and ends_s[other] == SOMEDAY:
             ends_s[other] = NEVER
 

@@ -12,7 +12,7 @@ from .promises import Breach
 from .pulls import check_pulls
 from .record import Record
 from .restores import check_restores
-from .results import check_results
+from .results import check_results, check_returns
 from .services import check_services
 from .sickness import check_sick_hosts
 from .stops import check_stops
@@ -25,6 +25,7 @@ CHECKS = (
     check_sweeps,
     check_pulls,
     check_results,
+    check_returns,
     check_services,
     check_kills,
     check_stops,

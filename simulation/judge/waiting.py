@@ -9,8 +9,9 @@ from typing import NamedTuple
 from .demand import possible_requests, sure_requests
 from .facts import PATIENCE_S, STEP_S, Facts, is_within
 from .files import BatchFile, Group, ServiceFile, seconds
+from .outages import RECOVERY_S
 from .promises import Breach, Exemption, Promise
-from .record import NEVER, Host, Job, Process, Rental, in_force
+from .record import NEVER, Host, Job, Process, Rental, TroubleKind, in_force
 from .room import JOINING_S, TAKEN_AWAY, Request, Room, right_to_room
 
 MAX_GRACE_S = 30
@@ -54,7 +55,7 @@ def check_waiting(facts: Facts) -> Iterator[Breach]:
 
 
 def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, Debt]]:
-    if facts.record.has_other_frameworks or not facts.is_calm(from_s, to_s):
+    if facts.record.has_other_frameworks or not facts.calm.for_starts.holds(from_s, to_s):
         return
     jobs = (job for job in facts.record.jobs if not _has_started(facts, job, from_s, to_s))
     requests = [request for job in jobs for request in sure_requests(facts, job, from_s, to_s)]
@@ -96,7 +97,7 @@ def _possible_plans(room: Room, from_s: float) -> Iterator[_Plan]:
     fitting = []
     for job in facts.record.jobs:
         for request in possible_requests(facts, job, from_s, room.time_s):
-            is_foreseeable = request.shape.is_foreseeable and not request.workers
+            is_foreseeable = request.shape.is_foreseeable and not request.workers and not request.shape.uses_volumes
             anywhere = request._replace(avoids_failing_hosts=False)
             if is_foreseeable and room.fits(request):
                 fitting.append(request)
@@ -131,8 +132,9 @@ def excuse_of(room: Room, request: Request) -> Exemption | None:
     if not isinstance(file, ServiceFile):
         return None
     facts = room.facts
-    ended = [process for process in facts.of_job[request.job] if process.end_s <= room.time_s]
-    if file.at_most_one and any(host.gone_s <= room.time_s for host in facts.record.hosts):
+    copies = facts.of_job[request.job]
+    ended = [copy for copy in copies if copy.end_s <= room.time_s or facts.is_written_off(copy, room.time_s)]
+    if file.at_most_one and any(facts.is_absent(host, room.time_s) for host in facts.hosts):
         return Exemption.AWAITS_LOST_COPY
     lost = {(process.index, process.host) for process in ended if facts.may_be_given_up(process, process.end_s + 1)}
     losses = Counter(index for index, _ in lost)
@@ -241,6 +243,7 @@ def _spare_copies(room: Room, request: Request) -> Iterator[Process]:
         outranks = file.role == request.job.file.role and file.priority > priority
         if file.scale is not None and job is not request.job and not is_protected and not outranks:
             copies = [process for process in facts.of_job[job] if process.works_at(room.time_s)]
+            copies = [copy for copy in copies if not facts.is_written_off(copy, room.time_s)]
             yield from copies[file.firm :]
 
 
@@ -249,6 +252,8 @@ def _fits_on_new_hosts(room: Room, request: Request) -> bool:
     record = facts.record
     quotas = facts.quotas(0, room.time_s)
     if request.host or room.quota_obstacle(request) or any(quota.guarantees for quota in quotas):
+        return False
+    if facts.troubles("", room.time_s - RECOVERY_S - STEP_S, room.time_s, TroubleKind.PROVIDER):
         return False
 
     for order in in_force(record.pools, room.time_s, room.time_s):
@@ -291,7 +296,7 @@ def check_status(facts: Facts) -> Iterator[Breach]:
     """Yield a breach if `status` has no problem although a host is lost, a service is down, or a batch cannot run."""
     for answer in facts.record.answers:
         from_s = answer.time_s - 2 * PATIENCE_S
-        if not facts.is_calm(from_s, answer.time_s):
+        if not facts.calm.for_starts.holds(from_s, answer.time_s):
             continue
 
         named = {problem.framework_id for problem in answer.problems}
@@ -304,7 +309,8 @@ def check_status(facts: Facts) -> Iterator[Breach]:
                 return
 
         for host in facts.record.hosts:
-            is_missed = host.gone_s < from_s and not host.is_ephemeral and not facts.cordons(host.name, 0, NEVER)
+            is_lost = facts.is_absent(host.name, from_s) and facts.is_absent(host.name, answer.time_s)
+            is_missed = is_lost and not host.is_ephemeral and not facts.cordons(host.name, 0, NEVER)
             if is_missed and not any(problem.kind in OF_LOST_HOSTS for problem in answer.problems):
                 yield Breach(Promise.STATUS_TELLS, answer.time_s, f"{host.name} is lost, and `status` does not say so")
                 return
@@ -313,6 +319,6 @@ def check_status(facts: Facts) -> Iterator[Breach]:
 def _is_news(facts: Facts, request: Request, time_s: float) -> bool:
     """A service that lacks all its copies is a problem. A batch is one if no host could ever take it."""
     if not isinstance(request.shape, Group):
-        return not request.host and not request.job.file.parent
+        return (not request.host or request.shape.uses_volumes) and not request.job.file.parent
     idle = Room(facts, [host for host in facts.record.hosts if host.since_s <= time_s], (), -NEVER)
     return not facts.record.pools and not request.workers and not idle.has_space(request)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from ...actors.actor import SECOND_US
 from ...protocol import arrays, environment
-from ...protocol.messages.agents import KillTask
+from ...protocol.messages.agents import KillTask, RunTasks
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.exec_sessions import OpenAttachment, OpenForward, SpawnExec
@@ -17,11 +19,15 @@ from ...protocol.task_state import TaskState
 from ...runtime.removal_text import removal_error
 from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
-from ..judge.record import NEVER, EndedBy, FileLoss, ImageWait, Process
+from ..judge.files import names_service
+from ..judge.record import NEVER, EndedBy, FileLoss, ImageWait, Process, Span
 from ..world.containers import FakeContainer
 from ..world.pulls import FakeWait
 from ..world.schedule import START_US
+from .readiness import Readiness
 
+ADDRESS_WAIT_S = 31
+"""A task waits 30 s for the addresses of services, and then fails."""
 _KILLERS = {"": EndedBy.SCHEDULER, DRAIN: EndedBy.DRAIN, PREEMPTION: EndedBy.PREEMPTION, VOLUME_MOVE: EndedBy.MOVE}
 
 
@@ -61,6 +67,27 @@ class Ledger:
         sim.world.listen(Update, self._note_finished)
         sim.world.listen(ArrayFinished, self._note_finished)
 
+        self._readiness = Readiness(sim)
+        self._address_waits: list[Process] = []
+        sim.world.listen(RunTasks, self._note_address_waits)
+
+    def _note_address_waits(self, sender: str, message: Message) -> None:
+        assert isinstance(message, RunTasks)
+        tasks = [task for task in message.tasks if task.command and any(map(names_service, task.command.env.values()))]
+        leader = self._sim.leading() if tasks and self._sim.is_master(sender) else None
+        framework = leader.cluster.frameworks.get(message.framework_id) if leader else None
+        if framework is None:
+            return
+
+        span = Span(self._sim.now_s, self._sim.now_s + ADDRESS_WAIT_S)
+        for task in tasks:
+            entry = framework.tasks.get(task.task_id)  # a listener is not told where the message goes
+            for agent in self._sim.agents:
+                if entry is not None and agent.agent_id == entry.agent_id:
+                    self._address_waits.append(
+                        _stand_in(message.framework_id, task.task_id, agent, task.resources, span)
+                    )
+
     def _note_finished(self, _host: str, message: Message) -> None:
         now_us = self._sim.world.now_us
         if isinstance(message, ArrayFinished):
@@ -92,6 +119,21 @@ class Ledger:
     def read_image_waits(self) -> list[ImageWait]:
         """Return the waits for pulls up to now."""
         return [self._image_wait_of(wait) for agent in self._sim.agents for wait in agent.survivors.images.waits]
+
+    def read_held_rooms(self, processes: list[Process]) -> list[Process]:
+        """Return `Record.held_rooms`, given what `read` has returned."""
+        starts_s = {(process.job_id, process.task_id): process.start_s for process in processes}
+        rooms = []
+        for room in self._address_waits:
+            end_s = min(room.end_s, starts_s.get((room.job_id, room.task_id), NEVER))
+            rooms.append(replace(room, end_s=end_s))
+
+        for agent in self._sim.agents:
+            for pull in agent.survivors.images.waits:
+                wait = self._image_wait_of(pull)
+                span = Span(wait.start_s, wait.end_s)
+                rooms.append(_stand_in(wait.job_id, wait.task_id, agent, pull.launch.resources, span))
+        return rooms
 
     def _image_wait_of(self, wait: FakeWait) -> ImageWait:
         task_id = wait.launch.env.get(environment.TASK_ID, wait.launch.container_id)
@@ -128,6 +170,7 @@ class Ledger:
             has_had_session=launch.container_id in self._entered,
             finished_s=seconds_of(self._finished_us.get(launch.container_id)),
             file_loss=_file_loss_of(agent, launch),
+            readiness=self._readiness.read(launch.container_id),
         )
         kill = self._kills.get((launch.framework_id, task_id))
         if kill is not None:
@@ -152,6 +195,20 @@ class Ledger:
         elif has_ended:
             process.ended_by = EndedBy.CRASH if container.exited.signal else EndedBy.ITSELF
         return process
+
+
+def _stand_in(job_id: str, task_id: str, agent: SimAgent, resources: Resources, span: Span) -> Process:
+    return Process(
+        job_id=job_id,
+        task_id=task_id,
+        index=-1,
+        host=agent.name,
+        command=(),
+        amounts=resources.scalars(),
+        ports=tuple(ports_of(resources)),
+        start_s=span.start_s,
+        end_s=span.end_s,
+    )
 
 
 def _file_loss_of(agent: SimAgent, launch: LaunchContainer) -> FileLoss | None:

@@ -19,7 +19,7 @@ from ...features.jobs.service.scheduler import Service
 from ...features.jobs.summary import CRON_LABEL
 from ...features.pools.survey import describe_host
 from ...protocol.errors import InvalidInput
-from ...protocol.messages.access import ApplyTeams, Teams
+from ...protocol.messages.access import ApplyTeams, PutSecret, RemoveSecret, Teams
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import (
     Instruct,
@@ -54,6 +54,7 @@ from ..judge.record import (
     Problem,
     QuotaOrder,
     Record,
+    SecretOrder,
     StatusAnswer,
     TimeLimitOrder,
     Version,
@@ -69,7 +70,7 @@ UNCERTAIN = ("unavailable", "unknown-framework")
 ORDERS = (
     *(SubmitJob, Instruct, Teardown, KillByOperator, OnBehalf, CordonAgent, UncordonAgent, ChangeMaintenance),
     *(MarkAgentGone, UpdateQuotas, UpdateTimeLimit, SetRoleWeight, ApplyPool, RemovePool, MoveVolume, ChangeResources),
-    *(ApplyTeams, ReleaseRestored),
+    *(ApplyTeams, ReleaseRestored, PutSecret, RemoveSecret),
 )
 
 
@@ -90,7 +91,7 @@ class Orders:
         self._releases: list[Order] = []
         self._requests: dict[str, _Request] = {}
         self._refused: set[Order] = set()
-        #: The operations that a master has answered with one of `UNCERTAIN`.
+        #: The operations that a master has answered with one of `UNCERTAIN`, or that were sent again.
         self._uncertain: set[str] = set()
         self._jobs: dict[str, Job] = {}
         self._open_jobs: list[Job] = []
@@ -132,6 +133,9 @@ class Orders:
         for rule in leader.cluster.access.table.rules:
             if "kill" in rule.rights or "all" in rule.rights:
                 self._record.may_kill.update((rule.name, *rule.members))
+        for framework in leader.cluster.frameworks.values() if self._record.has_teams else ():
+            if framework.lost_roles and (denied := self._jobs.get(framework.framework_id)):
+                denied.role_lost_s = min(denied.role_lost_s, sim.now_s)
         for job in self._open_jobs:
             if job.ids and (removed := leader.cluster.removed.get(job.ids[-1])):  # type: ignore[call-overload]
                 job.ended_s = sim.now_s
@@ -151,6 +155,7 @@ class Orders:
             cordons=self._accepted(record.cordons),
             quotas=self._accepted(record.quotas),
             time_limits=self._accepted(record.time_limits),
+            secrets=self._accepted(record.secrets),
             pools=self._accepted(record.pools),
         )
 
@@ -171,6 +176,7 @@ class Orders:
         operation_id = str(getattr(message, "operation_id", ""))
         known = self._requests.get(operation_id)
         if known is not None and known.message == message:
+            self._uncertain.add(operation_id)
             self._refused.difference_update(known.orders if known.when_done else ())
             return
 
@@ -181,6 +187,8 @@ class Orders:
             self._note_job_order(host, message, request)
         elif isinstance(message, CordonAgent | UncordonAgent | ChangeMaintenance | MarkAgentGone):
             self._note_host_order(message, request)
+        elif isinstance(message, PutSecret | RemoveSecret):
+            self._note_secret(message, request)
         else:
             self._note_cluster_order(message, request)
 
@@ -385,6 +393,13 @@ class Orders:
                     cordon.lifting_s = min(cordon.lifting_s, self._sim.now_s)
 
         request.when_done.append(lifted)
+
+    def _note_secret(self, message: PutSecret | RemoveSecret, request: _Request) -> None:
+        name = message.name if isinstance(message, RemoveSecret) else message.secret.name
+        is_removal = isinstance(message, RemoveSecret)
+        order = SecretOrder(sent_s=self._sim.now_s, role=message.role, name=name, is_removal=is_removal)
+        self._record.secrets.append(order)
+        request.orders.append(order)
 
     def _note_teams(self, teams: Teams, request: _Request) -> None:
         """A file also removes the quotas and time limits that it does not have."""

@@ -55,11 +55,13 @@ class Recorder:
         """Return the record up to now."""
         sim = self._sim
         troubles = self.troubles.read()
+        processes = self.ledger.read()
         arrivals = (arrival for agent in sim.agents for arrival in agent.arrivals)
         return replace(
             self.orders.read(),
             end_s=sim.now_s,
-            processes=self.ledger.read(),
+            processes=processes,
+            held_rooms=self.ledger.read_held_rooms(processes),
             image_waits=self.ledger.read_image_waits(),
             hosts=[self._host_of(agent) for agent in sim.agents],
             troubles=troubles,
@@ -88,6 +90,7 @@ class Recorder:
             since_s=self._since_s[agent.name],
             ends_s=min(seconds_of(settings.ends_us or None), self._notices_s.get(agent.name, NEVER)),
             gone_s=self.troubles.gone_s.get(agent.name, NEVER),
+            quit_s=self.troubles.quit_s.get(agent.name, NEVER),
             stops=tuple(Stop(seconds_of(stop.start_us), seconds_of(stop.power_off_us)) for stop in agent.stops),
             remembered_ends=settings.max_completed_tasks - settings.max_completed_tasks // 10,
             gpu_losses_s=tuple(map(seconds_of, agent.health.gpu_losses_us)),

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import math
+from itertools import combinations, starmap
+
 from ...actors.actor import SECOND_US
 from ...protocol.messages.health import rest_us
 from ..cluster.agents import SimAgent
 from ..cluster.cloud import Weather
 from ..cluster.cluster import SimCluster
+from ..judge.outages import LASTING_S, RECOVERY_S
 from ..judge.record import NEVER, Trouble, TroubleKind
 from ..world.agent_ports import passes_by_default
 from ..world.host import Host
@@ -25,13 +29,18 @@ class Troubles:
     def __init__(self, sim: SimCluster) -> None:
         self.gone_s: dict[str, float] = {}
         """Agent's host -> when it was switched off for good."""
+        self.quit_s: dict[str, float] = {}
+        """Lasting host -> `Host.quit_s`."""
         self._sim = sim
         self._all: list[Trouble] = []
-        self._open: dict[tuple[TroubleKind, str], Trouble] = {}
+        self._open: dict[tuple[TroubleKind, str, bool], Trouble] = {}
         self._last_message: dict[str, Trouble] = {}
         self._boots: dict[str, str] = {}
         self._term = 0
         self._looked_s = 0.0
+        #: The majorities of the masters that work and reach each other, and since when these have been the same.
+        self._majorities: list[tuple[str, ...]] = []
+        self._majorities_since_s = 0.0
 
         network = sim.world.network
         tell_kernel = network.on_fault
@@ -55,6 +64,8 @@ class Troubles:
         """An ephemeral agent that has left in order is no trouble."""
         if agent.settings.ephemeral:
             self.gone_s.setdefault(agent.name, self._sim.now_s)
+        elif not agent.host.told_to_stop and all(stop.power_off_us < self._sim.world.now_us for stop in agent.stops):
+            self.quit_s[agent.name] = self._sim.now_s
 
     def note_moment(self, host: str) -> None:
         """Note a trouble that is over at once, such as a connection that was reset."""
@@ -66,25 +77,51 @@ class Troubles:
         """Open and close troubles by the present state of the world."""
         sim = self._sim
         leader = sim.leading_host()
-        masters = [leader.name] if leader else [master.name for master in sim.masters if master.up]
+        sound = self._find_sound_masters()
+        masters = sound or [master.name for master in sim.masters if master.up]
+        if leader and (leader.name in sound or not sound):
+            masters = [leader.name]
         for agent in sim.agents:
             if agent.name not in self.gone_s:
                 self._look_at_agent(agent, masters)
 
         term = leader.newest_term if leader else self._term
-        if self._term not in (0, term):
+        if self._term not in (0, term) and not sound:
             self._all.append(Trouble(TroubleKind.LEADER, "", self._looked_s, sim.now_s))
         self._term = term
         self._looked_s = sim.now_s
 
         programs = [mine.host for mine in sim.frameworks if not mine.ended and mine.host.incarnation]
-        programs += leader.schedulers.running.values() if leader else ()
+        programs += leader.schedulers.running.values() if leader and leader.name in masters else ()
         is_led = leader is not None and self._works(leader.host, []) and self._has_majority(leader.name)
-        self._set(TroubleKind.LEADER, "", not is_led or not all(self._works(host, masters) for host in programs))
+        lacks_leader = not is_led and not sound
+        self._set(TroubleKind.LEADER, "", lacks_leader or not all(self._works(host, masters) for host in programs))
         weather = sim.cloud.weather
         # A host that dies, or never boots, is a matter of that one host.
         working = Weather(boot_s=weather.boot_s, life_s=weather.life_s, dead_share=weather.dead_share)
         self._set(TroubleKind.PROVIDER, "", weather != working)
+
+    def _find_sound_masters(self) -> list[str]:
+        """Return the masters that have long been able to lead beside a fault of the others. The want of a leader is
+        then no excuse. Returns none if there is no such fault."""
+        masters = self._sim.masters
+        if len(masters) < 3:
+            return []
+
+        network = self._sim.world.network
+        working = [master.name for master in masters if self._works(master.host, [])]
+        size = len(masters) // 2 + 1
+        majorities = list(combinations(working, size))
+        if network.has_cuts:
+            majorities = [names for names in majorities if not any(starmap(network.is_cut, combinations(names, 2)))]
+        if majorities != self._majorities:
+            self._majorities = majorities
+            self._majorities_since_s = self._sim.now_s
+
+        is_lasting = self._sim.now_s >= self._majorities_since_s + LASTING_S - RECOVERY_S
+        if not is_lasting or len(majorities) == math.comb(len(masters), size):
+            return []
+        return [name for name in working if any(name in names for names in majorities)]
 
     def _has_majority(self, leader: str) -> bool:
         masters = self._sim.masters
@@ -94,8 +131,10 @@ class Troubles:
         name = agent.name
         now_s = self._sim.now_s
         is_lost = not agent.host.up and (agent.host.gone or agent.settings.ephemeral)
-        is_away = not self._works(agent.host, masters) or not agent.up or agent.is_launcher_stuck
-        self._set(TroubleKind.AWAY, name, is_away and not is_lost)
+        is_silent = not self._answers(agent.host, masters) or not agent.up
+        is_hampered = agent.host.disk_full or agent.is_launcher_stuck
+        self._set(TroubleKind.AWAY, name, is_silent and not is_lost)
+        self._set(TroubleKind.AWAY, name, is_hampered and not is_silent, is_heard=True)
         self._set(TroubleKind.LAUNCH, name, agent.probes is not passes_by_default and not is_lost)
         if is_lost:
             self.gone_s[name] = now_s
@@ -105,18 +144,23 @@ class Troubles:
             self._all.append(Trouble(TroubleKind.AWAY, name, self._looked_s, now_s, is_power_cut=True))
 
     def _works(self, host: Host, peers: list[str]) -> bool:
+        return self._answers(host, peers) and not host.disk_full
+
+    def _answers(self, host: Host, peers: list[str]) -> bool:
         world = self._sim.world
         is_frozen = host.paused_until_us > world.now_us + world.kernel.settings.sync_us * 10
         is_cut = world.network.has_cuts and any(world.network.is_cut(host.name, peer) for peer in peers)
-        is_disk_stuck = host.disk_full or host.disk.free_at_us > world.now_us + SLOW_DISK_US
+        waits_for_room = host.disk_full and not host.reserve and host.disk.written > host.disk.synced
+        is_disk_stuck = waits_for_room or host.disk.free_at_us > world.now_us + SLOW_DISK_US
         return host.up and not (is_frozen or is_cut or is_disk_stuck)
 
-    def _set(self, kind: TroubleKind, host: str, is_there: bool) -> None:
-        if is_there and (kind, host) not in self._open:
-            self._open[kind, host] = Trouble(kind, host, self._sim.now_s)
-            self._all.append(self._open[kind, host])
-        elif not is_there and (kind, host) in self._open:
-            self._open.pop((kind, host)).end_s = self._sim.now_s
+    def _set(self, kind: TroubleKind, host: str, is_there: bool, *, is_heard: bool = False) -> None:
+        key = (kind, host, is_heard)
+        if is_there and key not in self._open:
+            self._open[key] = Trouble(kind, host, self._sim.now_s, is_heard=is_heard)
+            self._all.append(self._open[key])
+        elif not is_there and key in self._open:
+            self._open.pop(key).end_s = self._sim.now_s
 
     def _rests_of(self, host: str) -> list[Trouble]:
         """A rest begins when the host is back, which is at the end of the absence that has the power cut."""

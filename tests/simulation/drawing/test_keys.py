@@ -28,7 +28,7 @@ from tests.structure.sources import ROOT
 
 SEEDS = 1_000
 OF_THE_PROCESS = {
-    *("shell", "env", "env_file", "secret_env", "secrets", "credential", "template", "uris", "files", "packages"),
+    *("shell", "env", "env_file", "secret_env", "credential", "template", "uris", "files", "packages"),
     *("cwd", "terminal", "user", "umask", "rlimits", "output", "stop_signal", "group_volumes", "reuse_container"),
     *("workdir", "oom_kill"),
 }
@@ -62,11 +62,12 @@ ORDERS: dict[str, type[AnyStep] | None] = {
     "ChangeResources": workload.ReserveResources,
     "MoveVolume": workload.MoveVolume,
     "ChangeAccess": workload.FormTeam,
+    "PutSecret": workload.SetSecret,
     "ApplyPool": workload.ApplyPool,
     "ReleaseRestored": workload.ReleaseRestored,
     "RemovePool": workload.RemovePool,
     # These decide who may do what. The invariants of access check them.
-    **dict.fromkeys(("TakeOverJob", "PutSecret", "RemoveSecret", "Invite", "RevokeKeys")),
+    **dict.fromkeys(("TakeOverJob", "RemoveSecret", "Invite", "RevokeKeys")),
     **dict.fromkeys(("SetHttpSecret", "SignIn")),
 }
 """Each order that an operator can give -> the step that sends it, or None if it has no effect on scheduling."""

@@ -618,4 +618,48 @@ OF_INTERFACES = (
 )
 """The same for the promises about Slurm jobs, schedules, calls and Mesos' API."""
 
-PLANTABLE = BUGS | {bug.name: bug for bug in (*OF_RESULTS, *OF_SWEEPS, *OF_PULLS, *OF_INTERFACES)}
+OF_LASTING_FAULTS = (
+    Bug(
+        "hanging-disk-keeps-its-tasks",
+        "recovery",
+        "The work of a host whose disk hangs never moves.",
+        "actors.master_parts.membership.agent_failures",
+        old="condition.since_us >= DISK_PATIENCE_US",
+        new="condition.since_us >= DISK_PATIENCE_US * 1_000",
+    ),
+    Bug(
+        "crashing-host-never-rests",
+        "recovery",
+        "A task returns again and again to the host that crashes under it.",
+        "actors.agent_parts.uptime",
+        old="blocks_launches=not self._registration.is_only_host",
+        new="blocks_launches=False",
+    ),
+    Bug(
+        "one-host-counts-thrice",
+        "jobs",
+        "The third crash of one host fails a batch.",
+        "features.jobs.lost_hosts",
+        old="(*without_host(lost, agent_id), agent_id)",
+        new="(*lost, agent_id)",
+    ),
+    Bug(
+        "lasting-host-forgotten",
+        "registry",
+        "A host that was away for long is shut out, and loses its tasks.",
+        "raft.registry_state",
+        old=" and (agent.info.ephemeral or state.version < 9)",
+        new="",
+    ),
+    Bug(
+        "ready-before-first-probe",
+        "jobs",
+        "An update or a drain stops a copy whose replacement cannot serve yet.",
+        "features.jobs.service.state",
+        old="TaskState.RUNNING and status.healthy is False",
+        new="TaskState.RUNNING and status.healthy is False and 'failed' in status.message",
+    ),
+)
+"""The same for the promises beside a lasting fault, and for readiness."""
+
+PLANTABLE = BUGS | {bug.name: bug for bug in (*OF_RESULTS, *OF_SWEEPS, *OF_PULLS, *OF_INTERFACES, *OF_LASTING_FAULTS)}

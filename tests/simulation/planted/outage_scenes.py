@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mesos_actor.simulation.drawing.job_files import command
-from mesos_actor.testing import InvariantViolation, SimCluster, cluster, workload
+from mesos_actor.testing import InvariantViolation, SimCluster, cluster, faults, workload
 from tests.actors.reservations.scenes import slow_database_moves
 from tests.simulation.judge.scenes import batch, hosts, service
 from tests.simulation.planted.team_scenes import TEAM_SCENES
@@ -62,7 +62,44 @@ def results_grow_old() -> SimCluster:
     return sim
 
 
+def disk_hangs_beside_an_idle_host() -> SimCluster:
+    sim = hosts("cpus:1")
+    sim.play([batch(0, "train", 30), workload.AddAgent(5_000_000)])
+    sim.run(CUT_S)
+    sim.faults.slow_sync("agent0", nth=sim.world.plan.asked(faults.DieAtSync("agent0", 0)), by_s=1_000)
+    sim.run(100)
+    return sim
+
+
+def host_crashes_three_times() -> SimCluster:
+    sim = hosts("cpus:1")
+    sim.play([batch(0, "train", 100)])
+    for at_s in (30, 60, 90):
+        sim.faults.crash("agent0", at_s=at_s, restart_after_s=5, machine=True)
+    return sim
+
+
+def host_is_away_for_longer_than_records_are_kept() -> SimCluster:
+    sim = cluster(agents=1, master={"registry_max_age_ms": 60_000})
+    sim.play([service(0, "db")])
+    sim.faults.isolate("agent0", at_s=CUT_S, for_s=3_700)
+    sim.run(3_500)  # old records are collected once an hour
+    return sim
+
+
+def slow_server_is_restarted() -> SimCluster:
+    sim = hosts("cpus:2")
+    web = service(0, "web", readiness_check={"command": ["true"], "delay": "10s"})
+    sim.play([web, workload.OrderJob(30_000_000, "web", {"do": "restart"})])
+    return sim
+
+
 SCENES = {
+    "hanging-disk-keeps-its-tasks": disk_hangs_beside_an_idle_host,
+    "crashing-host-never-rests": host_crashes_three_times,
+    "one-host-counts-thrice": host_crashes_three_times,
+    "lasting-host-forgotten": host_is_away_for_longer_than_records_are_kept,
+    "ready-before-first-probe": slow_server_is_restarted,
     "returned-copy-not-taken-back": only_host_is_cut_off,
     "outage-not-suspected": idle_host_returns_first,
     "dead-host-awaited-by-new-leader": host_dies_with_the_leader,

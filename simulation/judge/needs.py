@@ -1,0 +1,54 @@
+"""What a task needs besides room: its image, its secrets and its volumes."""
+
+from __future__ import annotations
+
+from .facts import IN_FLIGHT_S, Facts, is_within
+from .files import Group, Shape
+from .record import Job
+
+
+def may_lack_needs(facts: Facts, job: Job, shape: Shape, time_s: float) -> bool:
+    """Whether a task may be waiting for one of these, or may have failed for want of one. Neither is in the ledger."""
+    if not all(_has_secret(facts, job, name) for name in (*shape.secrets, *shape.secret_env.values())):
+        return True
+
+    # A service waits for a volume that does not exist yet, and a batch fails.
+    needed_s = job.submitted_s if isinstance(shape, Group) else time_s
+    if shape.mounts and not host_of_mounts(facts, job, shape, needed_s):
+        return True
+    return bool(shape.container) and _may_lack_image(facts, job, time_s)
+
+
+def _has_secret(facts: Facts, job: Job, name: str) -> bool:
+    orders = [order for order in facts.record.secrets if order.name == name and is_within(job.file.role, order.role)]
+    is_set = any(order.done_s <= job.submitted_s for order in orders)
+    return is_set and not any(order.is_removal for order in orders)
+
+
+def _may_lack_image(facts: Facts, job: Job, time_s: float) -> bool:
+    """Whether a pull goes on, or has ended without a start."""
+    for wait in facts.record.image_waits:
+        if wait.job_id in job.ids and wait.start_s <= time_s:
+            starts_s = (process.start_s for process in facts.of_job[job] if process.task_id == wait.task_id)
+            if not any(start_s <= time_s + IN_FLIGHT_S for start_s in starts_s):
+                return True
+    return False
+
+
+def host_of_mounts(facts: Facts, job: Job, shape: Shape, time_s: float) -> str:
+    """Return the one host that has all volumes in `mounts`; empty if the ledger shows none by then."""
+    hosts = {host_of_volume(facts, f"{job.file.role}/{text.partition(':')[0]}", time_s) for text in shape.mounts}
+    return hosts.pop() if len(hosts) == 1 else ""
+
+
+def host_of_volume(facts: Facts, volume: str, time_s: float) -> str:
+    """Return the host on which the volume was last used; empty if there is none, or if an operator may have moved or
+    destroyed the volume."""
+    record = facts.record
+    users = [process for process in record.processes if volume in process.volumes and process.start_s <= time_s]
+    if not users or any(move.volume in users[-1].volumes for move in record.moves):
+        return ""
+
+    host = users[-1].host
+    is_removed = any(cordon.is_removal for cordon in facts.cordons(host, 0, record.end_s))
+    return "" if is_removed or host in record.reserved_hosts else host

@@ -1,0 +1,139 @@
+"""Scenes in which the search has found the planner or the judge wrong."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.simulation.drawing.job_files import command
+from mesos_actor.simulation.judge.promises import Promise
+from mesos_actor.simulation.judge.record import NEVER, EndedBy
+from mesos_actor.simulation.judge.verdict import judge
+from mesos_actor.testing import SECOND_US, workload
+from tests.simulation.judge.scenes import POOL, batch, hosts, runs_of, service
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_kill_whose_confirmation_is_lost_has_a_cause() -> None:
+    """The operator asks the next leader, who has never heard of the task."""
+    sim = hosts("cpus:1", "cpus:0.5", "cpus:0.5")
+    sim.play([service(0, "web"), workload.KillTask(10 * SECOND_US, 0)])
+    sim.faults.stall("agent0", "master", at_s=10, for_s=100)
+    sim.faults.crash("master", at_s=11, restart_after_s=1)
+    sim.run(11)
+    sim.faults.isolate("operator", at_s=11.5, for_s=50)
+    sim.run(80)
+
+    assert sim.ledger()[0].ended_by is EndedBy.OPERATOR
+    assert sim.breaches() == []
+
+
+@pytest.mark.parametrize("seconds", [15, 30])
+def test_a_task_that_gets_only_the_rest_of_each_rented_host_may_run_again(seconds: int) -> None:
+    sim = hosts()
+    pool = workload.ApplyPool(0, POOL | {"lifetime": "70s"})
+    first = batch(1, "first", seconds + 1, cpus=2, instances=5, time_limit=55)
+    sim.play([pool, first, batch(2, "long", 300)])
+    sim.run(400)
+
+    assert sum(process.ended_by is EndedBy.DRAIN for process in sim.ledger()) > 3
+    assert sim.breaches() == []
+
+
+def test_a_copy_that_waits_for_an_address_holds_its_room() -> None:
+    sim = hosts("cpus:3")
+    client = service(0, "client", cpus=0.25, env={"PEER": "{{ service.gone.address }}"}, backoff_max="1s")
+    web = service(1, "web", ports=1, scale={"min": 1, "max": 2, "http": "/"})
+    sim.play([workload.SetLoad(0, 2), client, web, batch(40, "large", 10, cpus=2)])
+    sim.run(200)
+
+    assert len(runs_of(sim, "web")) >= 2
+    assert sim.breaches() == []
+
+
+def test_a_plan_may_count_on_the_end_of_a_task_that_is_being_killed() -> None:
+    pair: dict[str, Any] = {"cpus": 2, "instances": 2, "gang": True}
+    sim = hosts("cpus:4", "cpus:4")
+    sim.play(
+        [
+            batch(8, "a", 150, priority=2, kill_grace=2, command=command(150, ignores_term=True), **pair),
+            batch(15.2, "b", 60, command=command(60, ignores_term=True), kill_grace=5, **pair),
+            batch(18.8, "preempts", 15, instances=3, gang=True),
+            batch(23.1, "c", 60, cpus=2, priority=-1),
+            batch(24.3, "preempts-too", 30, instances=3, gang=True),
+            batch(27.3, "d", 60, priority=1, **pair),
+            batch(28.2, "planned", 30, cpus=4, instances=6),
+            batch(28.7, "e", 150, priority=1, **pair),
+            batch(40.4, "f", 150, priority=2, **pair),
+            batch(47, "killed", 3, instances=12, priority=-1, kill_grace=5, command=command(3, ignores_term=True)),
+            batch(54.5, "g", 60, cpus=2),
+        ]
+    )
+    sim.run(360)
+
+    assert sim.breaches() == []
+
+
+@pytest.mark.parametrize("hosts_in_order", [("agent0", "agent1"), ("agent1", "agent0")], ids=str)
+@pytest.mark.parametrize("gap_s", [1, 5])
+def test_a_gangs_spare_room_is_given_away_only_once(hosts_in_order: tuple[str, str], gap_s: int) -> None:
+    """The gang needs one host and a half. A later task gets the spare half at the moment at which an earlier one starts
+    there. That must not make room on the other host look spare."""
+    sim = hosts("cpus:4", "cpus:4")
+    names = {agent.name: agent.settings.hostname for agent in sim.agents}
+    here, there = ([f"hostname=={names[name]}"] for name in hosts_in_order)
+    sim.play(
+        [
+            batch(0, "fills-here", 100, cpus=4, constraints=here),
+            batch(0, "fills-there", 110, cpus=4, constraints=there),
+            batch(2, "stays-here", 100, constraints=here),
+            batch(3, "leaves-here", 10 + gap_s, cpus=3, constraints=here),
+            batch(4, "stays-there", 30, cpus=3, constraints=there),
+            batch(5, "gang", 10, cpus=2, instances=3, gang=True),
+            batch(6, "later", 200, instances=3),
+        ]
+    )
+    sim.run(130)
+
+    assert sum(process.command == ("sleep", "200") for process in sim.ledger()) == 1
+    assert sim.breaches() == []
+
+
+def test_a_plan_does_not_follow_the_tasks_that_it_has_just_let_pass() -> None:
+    """The gang is planned on the host with the oldest task. Later tasks get the other host, and not the kept cpu."""
+    sim = hosts("cpus:4", "cpus:4")
+    here, there = ([f"hostname=={agent.settings.hostname}"] for agent in sim.agents)
+    sim.play(
+        [
+            batch(0, "oldest", 100, cpus=3, constraints=here),
+            batch(5, "stays", 100, constraints=there),
+            batch(5, "leaves", 30, cpus=3, constraints=there),
+            batch(10, "gang", 10, cpus=2, instances=2, gang=True),
+            batch(11, "later", 200, instances=4),
+        ]
+    )
+    sim.run(40)
+
+    assert [process.host for process in sim.ledger() if process.command == ("sleep", "200")] == ["agent1"] * 3
+    assert sim.breaches() == []
+
+
+@pytest.mark.parametrize(("signalled_s", "is_broken"), [(28, False), (NEVER, True)])
+def test_a_task_that_has_passed_a_job_is_in_its_way_unless_it_is_being_killed(
+    signalled_s: float, is_broken: bool
+) -> None:
+    sim = hosts("cpus:4", "cpus:4")
+    sim.play(
+        [batch(0, "old", 99, cpus=3), batch(5, "new", 99, cpus=3), batch(9, "large", 9, cpus=4), batch(30, "later", 99)]
+    )
+    sim.run(40)
+    record = sim.read_record()
+    old, new, later = record.processes
+    earlier = replace(later, host=old.host, start_s=27, signalled_s=signalled_s)
+
+    breaches = judge(replace(record, processes=[old, new, earlier, later]))
+
+    assert any(breach.promise is Promise.TURNS_ARE_KEPT for breach in breaches) == is_broken

@@ -18,13 +18,15 @@ from ...simulation.runs import failure_report as diagram
 from ...simulation.runs import fuzzer
 from ...simulation.runs.failure_report import concerning, first_difference, tell
 from ...simulation.runs.fuzzer import Seen
+from ...simulation.runs.reach import format_missed, format_shares, measure_functions
 from ...simulation.runs.replay import DIRECTORY, read_replay
+from ...simulation.runs.shrink import LIMIT_S
 from ...simulation.runs.story import tell_story
 from ...simulation.runs.trial import Trial, TrialRun
 from .options import number_option, seconds_option
 from .output import fail, note
 
-TOLD_EVERY_S = 2.0
+TOLD_EVERY_S = 5.0
 MAX_JOBS = 256
 
 
@@ -42,6 +44,19 @@ def sim(
     output: Annotated[
         Path, Option("--output", metavar="DIR", help="Where a failing run is written.", file_okay=False)
     ] = Path(".sim-failures"),
+    keep_going: Annotated[
+        bool, Option("--keep-going", help="Run all seeds, and list those that fail instead of shrinking the first.")
+    ] = False,
+    reach: Annotated[
+        Path | None,
+        Option(
+            "--reach",
+            metavar="FILE",
+            help="Print which share of the pure code the runs have reached, and list the other lines in this file.",
+            dir_okay=False,
+        ),
+    ] = None,
+    shrink_time: Annotated[float, seconds_option("How long a failing run may be shrunk.", 0)] = LIMIT_S,
 ) -> None:
     """Run simulated clusters with random faults, one for each seed, until a run fails.
 
@@ -52,45 +67,113 @@ def sim(
     Example: mesos-actor sim --runs 1000 --jobs 2
     """
     seeds = range(seed, seed + runs)
+    of_shrinking = {"--shrink-time": shrink_time != LIMIT_S, "--output": output != Path(DIRECTORY)}
+    of_search = {"--keep-going": keep_going, "--reach": reach is not None}
     if check:
-        with activity(f"playing {runs} seeds four times"):
-            difference = fuzzer.check(seeds)
-        if difference:
-            print(difference)
-            raise SystemExit(1)
-        print(f"{runs} seeds: each is the same run under four values of PYTHONHASHSEED")
+        _refuse_options(of_search | of_shrinking, "with --check")
+        _check_determinism(seeds)
         return
-    began_s = time.perf_counter()
-    last_s = began_s
+    if keep_going:
+        _refuse_options(of_shrinking, "with --keep-going")
 
-    def told(seen: Seen) -> None:
-        nonlocal last_s
-        shown.text = f"{seen.runs} of {runs} runs"
-        shown.fraction = seen.runs / runs
-        if time.perf_counter() - last_s > TOLD_EVERY_S:
-            last_s = time.perf_counter()
-            note(f"{seen.runs} of {runs} runs, {fuzzer.rate(seen, began_s)}")
-
-    with activity(f"0 of {runs} runs") as shown:
-        seen = fuzzer.search(seeds, jobs, told)
-    print(f"{seen.runs} runs, {seen.virtual_us / 1e6:,.0f} virtual s, {fuzzer.rate(seen, began_s)}")
-    _print_coverage(seen)
-    if seen.failed is None:
+    seen = _search(seeds, jobs, keep_going, reach)
+    if not seen.failures:
         print("no invariant or promise was broken")
         return
-    drawn = fuzzer.write_down(fuzzer.as_drawn(seen.failed), output)
-    note(f"seed {seen.failed}, {drawn.drawn} faults: {drawn.broken.text}")
-    note(f"the original run is in {drawn.file}; shrinking the run now, Ctrl-C stops that")
+    if keep_going:
+        _print_failures(seen)
+    else:
+        _shrink_and_tell(min(seen.failures), shrink_time, output)
+    raise SystemExit(1)
+
+
+def _refuse_options(given: dict[str, bool], when: str) -> None:
+    for option, is_given in given.items():
+        if is_given:
+            raise BadParameter(f"has no effect {when}; leave it out", param_hint=option)
+
+
+def _check_determinism(seeds: range) -> None:
+    with activity(f"playing {len(seeds)} seeds four times"):
+        difference = fuzzer.check(seeds)
+    if difference:
+        print(difference)
+        raise SystemExit(1)
+    print(f"{len(seeds)} seeds: each is the same run under four values of PYTHONHASHSEED")
+
+
+class _ProgressNotes:
+    """Writes a line every TOLD_EVERY_S, so that a log without a terminal shows progress too."""
+
+    def __init__(self) -> None:
+        self.began_s = time.perf_counter()
+        self._last_s = self.began_s
+
+    def offer(self, text: str) -> None:
+        if time.perf_counter() - self._last_s > TOLD_EVERY_S:
+            self._last_s = time.perf_counter()
+            note(text)
+
+
+def _search(seeds: range, jobs: int, keep_going: bool, reach: Path | None) -> Seen:
+    if reach is not None:
+        _write_reach(reach, "")  # a wrong path should not show only after a long search
+    notes = _ProgressNotes()
+    told_seeds: set[int] = set()
+
+    def told(seen: Seen) -> None:
+        shown.text = f"{seen.runs} of {len(seeds)} runs"
+        shown.fraction = seen.runs / len(seeds)
+        notes.offer(f"{shown.text}, {fuzzer.rate(seen, notes.began_s)}")
+        for failed in sorted(seen.failures.keys() - told_seeds):
+            told_seeds.add(failed)
+            note(f"seed {failed} fails: {seen.failures[failed]}")
+
+    with activity(f"0 of {len(seeds)} runs") as shown:
+        seen = fuzzer.search(seeds, jobs, told, keep_going=keep_going, with_lines=reach is not None)
+    print(f"{seen.runs} runs, {seen.virtual_us / 1e6:,.0f} virtual s, {fuzzer.rate(seen, notes.began_s)}")
+    _print_coverage(seen)
+
+    if reach is not None:
+        functions = measure_functions(seen.lines)
+        print(f"\n{format_shares(functions)}")
+        _write_reach(reach, format_missed(functions))
+        print(f"the lines that no run has reached are listed in {reach}\n")
+    return seen
+
+
+def _write_reach(file: Path, text: str) -> None:
+    try:
+        file.write_text(text)
+    except OSError as error:
+        fail(f"--reach {file}: cannot be written: {error.strerror}")
+
+
+def _print_failures(seen: Seen) -> None:
+    print(f"{len(seen.failures)} of {seen.runs} runs failed:")
+    for seed, text in sorted(seen.failures.items()):
+        print(f"  seed {seed}: {text}")
+    print(f"to shrink one: mesos-actor sim --seed {min(seen.failures)} --runs 1")
+
+
+def _shrink_and_tell(seed: int, limit_s: float, output: Path) -> None:
+    drawn = fuzzer.write_down(fuzzer.as_drawn(seed), output)
+    note(f"the original run is in {drawn.file}; shrinking the run for up to {limit_s:g} s, Ctrl-C stops that")
+    notes = _ProgressNotes()
+
+    def told(spent: int, best: Trial) -> None:
+        shown.text = f"{len(best.work)} steps and {len(best.faults)} faults after {spent} runs"
+        notes.offer(f"shrinking: {shown.text}, {time.perf_counter() - notes.began_s:.0f} of {limit_s:g} s")
+
     with activity("making it smaller") as shown:
+        shrunk = fuzzer.shrink(drawn, told=told, limit_s=limit_s)
+    if time.perf_counter() - notes.began_s >= limit_s:
+        note("the time for shrinking is up; a longer --shrink-time may give a smaller run")
 
-        def shrunk(spent: int, best: Trial) -> None:
-            shown.text = f"{len(best.work)} steps and {len(best.faults)} faults after {spent} runs"
-
-        found = fuzzer.write_down(fuzzer.shrink(drawn, told=shrunk), output)
+    found = fuzzer.write_down(shrunk, output)
     if found.file != drawn.file:
         Path(drawn.file).unlink()
     print(f"\n{found.story}")
-    raise SystemExit(1)
 
 
 def _print_coverage(seen: Seen) -> None:

@@ -5,7 +5,7 @@
     replay.py writes a file <- failure_report.py shows it <- shrink.py leaves out what is not needed
 
 `fuzzer.py` does this for many seeds, in several processes. `strategies.py` uses hypothesis to draw faults and work
-instead. Read `trial.py` first.
+instead. `reach.py` says which lines the runs have missed. Read `trial.py` first.
 
 May import: `simulation/build.py`, `simulation/recording.py`, and what these may.
 """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import concurrent.futures
+import math
 import multiprocessing
 import os
 import subprocess
@@ -10,6 +11,8 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -18,8 +21,9 @@ from ...protocol.errors import InternalError, MesosActorError
 from ..cluster.cluster import BrokenPromise
 from ..drawing.trials import draw_trial
 from .failure_report import first_difference, tell
+from .reach import Lines, record_lines
 from .replay import DIRECTORY, Replay
-from .shrink import MAX_RUNS, Shrinker
+from .shrink import LIMIT_S, MAX_RUNS, Shrinker
 from .story import tell_story
 from .trial import Broken, Trial, TrialRun, play
 
@@ -42,8 +46,10 @@ class Seen(msgspec.Struct):
     """Fault kind -> how often it occurred."""
     sites: dict[str, list[int]] = {}
     """Rare branch -> how often it was reached, taken, and in how many runs it was taken."""
-    failed: int | None = None
-    """The first seed that broke something."""
+    failures: dict[int, str] = {}
+    """Seed -> the first line of what it broke."""
+    lines: Lines = {}
+    """The lines that the runs have reached, if those were recorded."""
 
     def add(self, run: TrialRun) -> None:
         """Count one run."""
@@ -61,8 +67,9 @@ class Seen(msgspec.Struct):
         for site, counts in other.sites.items():
             mine = self.sites.setdefault(site, [0, 0, 0])
             self.sites[site] = [a + b for a, b in zip(mine, counts, strict=True)]
-        if other.failed is not None:
-            self.failed = other.failed if self.failed is None else min(self.failed, other.failed)
+        self.failures |= other.failures
+        for path, numbers in other.lines.items():
+            self.lines.setdefault(path, set()).update(numbers)
 
 
 def play_seed(seed: int) -> TrialRun:
@@ -75,39 +82,50 @@ def play_seed(seed: int) -> TrialRun:
         raise InternalError(f"seed {seed} cannot be played: {error}; repeat it with: {again}") from error
 
 
-def play_seeds(seeds: Iterable[int]) -> Seen:
-    """Run the seeds until one fails."""
+def play_seeds(seeds: Iterable[int], *, keep_going: bool = False, with_lines: bool = False) -> Seen:
+    """Run the seeds until one fails. With `keep_going` run all, and count an error of the simulator as a failure."""
     seen = Seen()
-    for seed in seeds:
-        run = play_seed(seed)
-        seen.add(run)
-        if run.error is not None:
-            seen.failed = seed
-            break
+    with record_lines(seen.lines) if with_lines else nullcontext():
+        for seed in seeds:
+            try:
+                run = play_seed(seed)
+            except Exception as error:
+                if not keep_going:
+                    raise
+                seen.join(Seen(runs=1, failures={seed: f"the simulator has raised {error!r}"}))
+                continue
+
+            seen.add(run)
+            if run.broken is not None:
+                seen.failures[seed] = run.broken.text.partition("\n")[0]
+                if not keep_going:
+                    break
     return seen
 
 
-def search(seeds: range, jobs: int, told: Callable[[Seen], None]) -> Seen:
-    """Run the seeds in `jobs` processes until one fails. `told` is the progress callback."""
+def search(
+    seeds: range, jobs: int, told: Callable[[Seen], None], *, keep_going: bool = False, with_lines: bool = False
+) -> Seen:
+    """Like `play_seeds`, in `jobs` processes. `told` is the progress callback."""
     seen = Seen()
-    for part in _parts(seeds, jobs):
+    for part in _parts(seeds, jobs, partial(play_seeds, keep_going=keep_going, with_lines=with_lines)):
         seen.join(part)
         told(seen)
-        if seen.failed is not None:
+        if seen.failures and not keep_going:
             break
     return seen
 
 
-def _parts(seeds: range, jobs: int) -> Iterator[Seen]:
+def _parts(seeds: range, jobs: int, play_chunk: Callable[[range], Seen]) -> Iterator[Seen]:
     chunks = (seeds[begin : begin + CHUNK] for begin in range(0, len(seeds), CHUNK))
     if jobs <= 1:
-        yield from (play_seeds(chunk) for chunk in chunks)
+        yield from map(play_chunk, chunks)
         return
     context = multiprocessing.get_context("spawn")
     with concurrent.futures.ProcessPoolExecutor(jobs, context) as pool:
         waiting: set[concurrent.futures.Future[Seen]] = set()
         for chunk in chunks:
-            waiting.add(pool.submit(play_seeds, chunk))
+            waiting.add(pool.submit(play_chunk, chunk))
             if len(waiting) >= jobs * AHEAD:
                 done, waiting = concurrent.futures.wait(waiting, return_when=concurrent.futures.FIRST_COMPLETED)
                 yield from (future.result() for future in done)
@@ -151,10 +169,13 @@ def as_drawn(seed: int) -> FailingRun:
 
 
 def shrink(
-    found: FailingRun, max_runs: int = MAX_RUNS, told: Callable[[int, Trial], None] = lambda runs, best: None
+    found: FailingRun,
+    max_runs: int = MAX_RUNS,
+    told: Callable[[int, Trial], None] = lambda runs, best: None,
+    limit_s: float = LIMIT_S,
 ) -> FailingRun:
-    """Shrink a failing run."""
-    shrinker = Shrinker(found.trial, found.broken, max_runs=max_runs, told=told)
+    """Shrink a failing run. No further attempt begins after `limit_s` seconds."""
+    shrinker = Shrinker(found.trial, found.broken, max_runs=max_runs, limit_s=limit_s, told=told)
     trial = shrinker.shrink()
     return FailingRun(trial, shrinker.broken, found.drawn, shrinker.runs, is_minimal=shrinker.is_minimal)
 
@@ -162,8 +183,8 @@ def shrink(
 def shrink_seed(
     seed: int, max_runs: int = MAX_RUNS, told: Callable[[int, Trial], None] = lambda runs, best: None
 ) -> FailingRun:
-    """Rerun a failing seed and shrink it. Raises InternalError if the failure does not recur."""
-    return shrink(as_drawn(seed), max_runs, told)
+    """Rerun a failing seed and shrink it, without a time limit. Raises InternalError if the failure does not recur."""
+    return shrink(as_drawn(seed), max_runs, told, limit_s=math.inf)
 
 
 def write_down(found: FailingRun, directory: Path = Path(DIRECTORY)) -> FailingRun:

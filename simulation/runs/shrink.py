@@ -11,6 +11,7 @@ because removing many faults step by step takes many runs.
 from __future__ import annotations
 
 import random
+import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
@@ -42,9 +43,9 @@ from .trial import Broken, Shape, Trial, TrialRun, play
 T = TypeVar("T")
 MAX_RUNS = 600
 """Maximum runs per shrink. After that, the smallest trial so far is returned."""
-MAX_EVENTS = 6_000_000
-"""Maximum total events per shrink, about three minutes. A run that never settles is hundreds of times longer than one
-that fails early."""
+LIMIT_S = 120.0
+"""No run of a shrink begins after this time. A run that never settles is hundreds of times longer than one that fails
+early, so the number of runs alone bounds nothing."""
 FEW = 2
 """A trial with this many faults is small enough."""
 DRAWS = 100
@@ -64,7 +65,7 @@ NEEDED_KEYS = ("name", "task", "command", "schedule", "resources", "max", "comma
 
 
 class Spent(Exception):
-    """The budget of runs is used up."""
+    """The budget of runs or of time is used up."""
 
 
 class Shrinker:
@@ -76,21 +77,20 @@ class Shrinker:
         broken: Broken,
         *,
         max_runs: int = MAX_RUNS,
-        max_events: int = MAX_EVENTS,
+        limit_s: float = LIMIT_S,
         run: Callable[[Trial], TrialRun] = play,
         told: Callable[[int, Trial], None] = lambda runs, best: None,
     ) -> None:
-        """`told` is called with the runs spent and the best trial, whenever there is a better one."""
+        """`told` is called with the runs spent and the best trial, before each run."""
         self.best = trial
         self.broken = broken
         self.runs = 0
-        self.events = 0
         #: when the best trial fails; later faults cannot be the cause
         self._end_us = trial.bad_us
         #: the latest trial from which no single fault could be removed
         self._minimized: Trial | None = None
         self._max_runs = max_runs
-        self._max_events = max_events
+        self._deadline_s = time.monotonic() + limit_s
         self._run = run
         self._told = told
 
@@ -125,21 +125,20 @@ class Shrinker:
 
     def still_breaks(self, trial: Trial) -> bool:
         """Run the trial, and make it the best one if it fails in the same way."""
-        if self.runs >= self._max_runs or self.events >= self._max_events:
+        if self.runs >= self._max_runs or time.monotonic() >= self._deadline_s:
             raise Spent
+        self._told(self.runs, self.best)
         self.runs += 1
         try:
             run = self._run(trial)
         except InvalidInput:
             return False  # a job file needs the key that was left out
-        self.events += run.sim.world.events if run.sim is not None else 0
         broken = run.broken
         if broken is None or broken.what != self.broken.what:
             return False
         self.best = trial
         self.broken = broken
         self._end_us = run.sim.world.elapsed_us if run.sim is not None else trial.bad_us
-        self._told(self.runs, trial)
         return True
 
     def _with_faults(self, faults: Sequence[AnyFault]) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -12,8 +13,9 @@ import pytest
 
 from mesos_actor.runtime.local_processes import Ended
 from mesos_actor.simulation.drawing.trials import draw_trial
+from mesos_actor.simulation.runs import fuzzer
 from mesos_actor.simulation.runs.replay import Replay
-from mesos_actor.simulation.runs.trial import Broken
+from mesos_actor.simulation.runs.trial import Broken, Shape, Trial, TrialRun, play
 from tests.cluster.in_process import run_command
 from tests.cluster.real_cluster import LIMIT_S
 from tests.simulation import bugs
@@ -55,6 +57,27 @@ def test_a_run_that_breaks_something_ends_with_its_story_and_a_file(
     assert len(list((tmp_path / ".sim-failures").glob("*.json"))) == 1
 
 
+@pytest.mark.slow
+def test_a_search_can_list_all_failures_and_the_lines_that_it_missed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def play_seed(seed: int) -> TrialRun:
+        run = play(Trial(shape=Shape(masters=1, agents=1), bad_us=1))
+        run.error = AssertionError("it is odd") if seed % 2 else None
+        return run
+
+    monkeypatch.setattr(fuzzer, "play_seed", play_seed)
+
+    ended = command("sim", "--runs", "4", "--keep-going", "--reach", "missed.txt", cwd=tmp_path)
+
+    assert ended.status == 1, ended
+    assert "2 of 4 runs failed:\n  seed 1: it is odd\n  seed 3: it is odd\n" in ended.out
+    assert re.search(r"^actors +\d+ +\d+ +[1-4]\d\.\d%$", ended.out, re.MULTILINE)
+    missed = (tmp_path / "missed.txt").read_text()
+    assert re.search(r"actors/access/invitations.py:\d+: Invitations.on_join: \d+ missed: never called", missed)
+    assert "Invitations.__init__" not in missed
+
+
 def test_a_replay_that_ends_well_says_so(tmp_path: Path) -> None:
     ended = command("replay", str(FILE), "--svg", "picture.svg", cwd=tmp_path)
 
@@ -80,6 +103,7 @@ def test_a_diagram_and_a_trace_are_printed(tmp_path: Path) -> None:
     ("options", "told"),
     [
         (("sim", "--runs", "0"), "not a whole number"),
+        (("sim", "--check", "--keep-going"), "has no effect with --check"),
         (("replay", "nowhere.json"), "cannot be read"),
         (("replay", str(FILE), "--diff", "other"), "the run without faults"),
         (("replay", str(FILE), "--pdb"), "--until"),

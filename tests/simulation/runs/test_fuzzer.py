@@ -48,7 +48,7 @@ from tests.simulation.workloads import ONE_CPU, One
 def test_seeds_end_well_and_cover_faults_and_rare_branches(seeds: Sequence[int]) -> None:
     seen = swarm.play_seeds(seeds)
 
-    assert seen.failed is None
+    assert seen.failures == {}
     assert seen.runs == len(seeds)
     assert {"drop", "duplicate", "delay", "reorder", "crash", "cut", "dieatsync", "slowsync"} <= set(seen.faults)
     assert sum(taken for _, taken, _ in seen.sites.values()) > 0
@@ -64,6 +64,7 @@ def test_a_refused_trial_names_its_seed(stage: str, error: type[Exception], monk
 
     with pytest.raises(InternalError, match="seed 7 cannot be played: too wide"):
         swarm.play_seeds([7])
+    assert list(swarm.play_seeds([7, 8], keep_going=True).failures) == [7, 8]
 
 
 @pytest.mark.slow
@@ -181,16 +182,17 @@ def test_shrinking_keeps_to_its_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     bugs.accepted_resources_are_offered_again(monkeypatch)
     run = next(run for run in map(play_seed, range(2, 52)) if run.broken is not None)
     assert run.broken is not None
-    shrinker = Shrinker(run.recorded(), run.broken, max_runs=5)
+    progress: list[int] = []
+    shrinker = Shrinker(run.recorded(), run.broken, max_runs=5, told=lambda runs, _best: progress.append(runs))
     shrinker.shrink()
 
     assert shrinker.runs == 5
+    assert progress[:2] == [0, 1]
 
-    shrinker = Shrinker(run.recorded(), run.broken, max_events=1)
+    shrinker = Shrinker(run.recorded(), run.broken, limit_s=0)
     shrinker.shrink()
 
-    assert shrinker.runs == 1
-    assert shrinker.events > 1
+    assert shrinker.runs == 0
 
 
 @pytest.mark.slow

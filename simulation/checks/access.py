@@ -29,6 +29,7 @@ from ...protocol.messages.registry import (
     Propose,
     PutPool,
     PutTimeLimit,
+    RedeemInvitation,
     SetAccess,
     SetCordon,
     SetMaintenance,
@@ -237,7 +238,8 @@ class OrdersAreAuthorizedAndAudited(KnowsTheRules):
         kind = type(proposal.command).__name__
         if who not in TRUSTED and isinstance(proposal.command, SetAccess | SetTeams) and not self.has(who, "all"):
             self.fail(f"{who!r} has changed the access table")
-        if is_auditable and master.up:
+        # Joining is no order. The invitation has the audit line (docs/operate/teams.md).
+        if is_auditable and master.up and not isinstance(proposal.command, RedeemInvitation):
             stored = master.replica.machine.state.tables[AuditRecord].get(who, AuditRecord(who, ()))
             line = proposal.audit.lines[0] if proposal.audit else None
             if line is None or all(
@@ -270,6 +272,8 @@ class SecretsStaySecret(ClusterInvariant):
             self._search(list(agent.host.disk.rows.values()), f"the disk of {event.host}")
             entry = agent.actor.workload.containers.get(message.container_id)
             for secret in filter(None, (*message.secrets, message.pull_secret)) if entry is not None else ():
+                if message.command.credential and secret.data not in self._roles:
+                    continue  # the leader has made this key for the job
                 if entry and not any(f"{entry.role}/".startswith(f"{role}/") for role in self._roles[secret.data]):
                     self.fail(f"a task of role {entry.role!r} got the secret {secret.name!r} of another")
 

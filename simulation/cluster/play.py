@@ -111,6 +111,10 @@ class Play:
             self._jobs.do(step)
             if isinstance(step, workload.RunJob) and (program := self._jobs.all[-1].program):
                 self.frameworks.append(program)
+        elif isinstance(step, workload.OfVisitors):
+            from .visits.play import start_visit  # most workloads need none of the commands' code
+
+            start_visit(self._sim, self._jobs, step)
         elif isinstance(step, workload.OfHosts):
             self._hosts.do(step)
         elif isinstance(step, workload.OfOperators):

@@ -47,6 +47,10 @@ class Jobs:
         self.all: list[PlayedJob] = []
         self._named: dict[str, PlayedJob] = {}
 
+    def find(self, name: str) -> PlayedJob | None:
+        """The latest job of this name so far."""
+        return self._named.get(name)
+
     def id_of(self, job: PlayedJob) -> FrameworkId:
         """The job's id; empty until the cluster has accepted it."""
         if job.program is not None:

@@ -204,6 +204,67 @@ class AskStatus(Step, frozen=True):
     """
 
 
+class LookAround(Step, frozen=True):
+    """A user reads all of the cluster's lists, and asks `why` about each job and host.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        user: Whose key is used. Empty: the operator's.
+    """
+
+    user: str = ""
+
+
+class ShowJob(Step, frozen=True):
+    """The owner of a job reads its report and its definition. The run fails if the report claims too much.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        job: The name in the file of an earlier `RunJob`.
+    """
+
+    job: str
+
+
+class TryFile(Step, frozen=True):
+    """A user checks a job file, which may have mistakes, without applying it.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        file: The parsed TOML or JSON.
+        user: Whose key is used. Empty: the operator's.
+    """
+
+    file: dict[str, Any]
+    user: str = ""
+
+
+class EnterTask(Step, frozen=True):
+    """The owner of a job opens a session in one of its tasks. The run fails if a stranger can do the same.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        job: The name in the file of an earlier `RunJob`.
+        how: The command that opens the session.
+        hangs_up: Whether the owner ends the session. Otherwise the owner just falls silent.
+    """
+
+    job: str
+    how: Literal["exec", "attach", "forward"] = "exec"
+    hangs_up: bool = True
+
+
+class InviteGuest(Step, frozen=True):
+    """An operator invites a new user, who joins and gets an HTTP secret.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        valid_ms: After this time the user's key and secret expire. 0: the operator revokes both at once.
+    """
+
+    valid_ms: int = 0
+
+
 class Reserve(Step, frozen=True):
     """A framework in these roles applies random resource operations to `offers` offers, and runs tasks on volumes.
 
@@ -576,6 +637,7 @@ class Intrude(Step, frozen=True):
 
 
 OfUsers = RunJob | OrderJob | CancelJob | CrashTask | SetLoad
+OfVisitors = LookAround | ShowJob | TryFile | EnterTask | InviteGuest
 OfPools = ApplyPool | RemovePool | SetWeather | EndHost
 OfHosts = (
     AddAgent
@@ -603,7 +665,7 @@ OfOperators = (
 )
 OfPrograms = DoChores | Reserve | RunCommands | UseActors | UseRegistry | Intrude
 OfInterfaces = Sbatch | OrderSlurmJob | KeepSchedule | MakeCalls | UseMesosApi
-AnyStep = OfUsers | OfInterfaces | OfHosts | OfOperators | OfPrograms
+AnyStep = OfUsers | OfVisitors | OfInterfaces | OfHosts | OfOperators | OfPrograms
 
 
 def framework_begins(work: Iterable[AnyStep]) -> dict[str, int]:

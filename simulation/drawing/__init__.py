@@ -2,9 +2,11 @@
 
     days.py         a busy day: a full cluster, work that lasts, and the mishaps of a real machine room
     job_files.py    the batches, services, cron jobs and pools of such a day
-    drills.py       a few jobs, and one mishap that is aimed at them
     interfaces.py   a short run with Slurm jobs, cron schedules, calls or a framework of Mesos' API
-    pulls.py        a sequel to some drills: images that come slowly, late or never
+    scenes.py       a few such jobs on two hosts, with half of the features and several mishaps
+    file_details.py   the further keys of a scene's files, and the mistakes of their drafts
+    marathon_apps.py  a scene's services that were imported from Marathon
+    pulls.py        a sequel to some scenes: images that come slowly, late or never
     restores.py     work that goes on after a backup, and the restore of that backup
     storms.py       short work under many faults of messages, disks and processes
     short_work.py   the work of such a storm

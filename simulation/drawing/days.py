@@ -44,23 +44,23 @@ SERVICE_ORDERS = ("restart", "rollback", "retire", "retry", "promote", "pause")
 def draw_day(seed: int) -> Trial:
     """Return the busy day of a seed."""
     dice = Dice(random.Random(f"day {seed}"))
-    shape = _draw_shape(dice)
-    endless = list(_draw_endless_jobs(dice, BUSY_S))
-    work: list[AnyStep] = [*endless, *_draw_settings(dice, shape)]
+    shape = draw_shape(dice)
+    endless = list(draw_endless_jobs(dice, BUSY_S))
+    work: list[AnyStep] = [*endless, *draw_settings(dice, shape)]
     faults: list[Timed] = []
     for start_us in (0, SHIFT_S * SECOND_US):
-        batches = list(_draw_batches(dice, BUSY_S, start_us))
-        steps = [*batches, *_draw_orders(dice, [*endless, *batches], start_us), *_draw_operations(dice, shape)]
-        faults += _later(_draw_faults(dice, shape, steps), start_us)
-        reboots, masters_down = _draw_reboots(Dice(random.Random(f"reboots {seed} {start_us}")), shape)
+        batches = list(draw_batches(dice, BUSY_S, start_us))
+        steps = [*batches, *draw_orders(dice, [*endless, *batches], start_us), *draw_operations(dice, shape)]
+        faults += _later(draw_faults(dice, shape, steps), start_us)
+        reboots, masters_down = draw_reboots(Dice(random.Random(f"reboots {seed} {start_us}")), shape)
         steps += reboots
         faults += _later(masters_down, start_us)
         work += _later([*steps, *(workload.AskStatus(time_s * SECOND_US) for time_s in STATUS_S)], start_us)
 
-    shape, sicknesses = _draw_sickness(random.Random(f"sickness {seed}"), shape)
+    shape, sicknesses = draw_sickness(random.Random(f"sickness {seed}"), shape)
     work += sicknesses
-    shape = _draw_retention(random.Random(f"retention {seed}"), shape)
-    work += _draw_clients(random.Random(f"clients {seed}"), endless)
+    shape = draw_retention(random.Random(f"retention {seed}"), shape)
+    work += draw_clients(random.Random(f"clients {seed}"), endless)
 
     faults.sort(key=lambda fault: fault.at_us)
     return Trial(
@@ -73,7 +73,7 @@ def draw_day(seed: int) -> Trial:
     )
 
 
-def _draw_clients(rng: random.Random, jobs: list[RunJob]) -> Iterator[RunJob]:
+def draw_clients(rng: random.Random, jobs: list[RunJob]) -> Iterator[RunJob]:
     """Draw small services that are given the address of another service."""
     for step in jobs:
         if step.file.get("ports") == 1 and rng.random() < CLIENT_SHARE:
@@ -84,7 +84,7 @@ def _draw_clients(rng: random.Random, jobs: list[RunJob]) -> Iterator[RunJob]:
             yield replace(step, at_us=step.at_us + 10 * SECOND_US, file=file)
 
 
-def _draw_sickness(rng: random.Random, shape: Shape) -> tuple[Shape, list[workload.FallSick]]:
+def draw_sickness(rng: random.Random, shape: Shape) -> tuple[Shape, list[workload.FallSick]]:
     """On some days all lasting hosts have a health check, and in each shift one host fails it: for a short time, or
     until the operator has looked at `status`."""
     if not shape.machines or rng.random() >= SICKNESS_SHARE:
@@ -104,13 +104,13 @@ def _later(events: Iterable[Event], by_us: int) -> Iterator[Event]:
     return (replace(event, at_us=event.at_us + by_us) for event in events)
 
 
-def _draw_faults(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[Timed]:
+def draw_faults(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[Timed]:
     """Draw what goes wrong during the shift that has these steps."""
     for _ in range(dice.one_of(*dice.theme.mishaps)):
         (mishap,) = dice.rng.choices(list(MISHAPS), list(MISHAPS.values()))
-        yield from mishap(dice, shape, _time_us(dice, *MISHAPS_S))
+        yield from mishap(dice, shape, draw_time_us(dice, *MISHAPS_S))
     if dice.has("ephemeral hosts", 0.6) or dice.has("pools", 0.25):
-        yield from cut_off_ephemeral_host(dice, shape, _time_us(dice, 40, MISHAPS_S[1]))
+        yield from cut_off_ephemeral_host(dice, shape, draw_time_us(dice, 40, MISHAPS_S[1]))
     if dice.rng.random() < FAILOVER_SHARE:
         yield from _draw_failovers(dice, shape, steps)
 
@@ -119,23 +119,23 @@ def _draw_failovers(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[
     """Let the masters restart soon after one step, while its effects are under way, and again after the last step.
     So whatever was not stored, or is not resumed, shows during the quiet part of the day."""
     times_us = [step.at_us for step in steps if step.at_us]
-    yield from masters_restart(dice, shape, dice.one_of(*times_us) + _time_us(dice, 2, 12))
+    yield from masters_restart(dice, shape, dice.one_of(*times_us) + draw_time_us(dice, 2, 12))
     yield from masters_restart(dice, shape, max(times_us) + 20 * SECOND_US)
 
 
-def _draw_retention(rng: random.Random, shape: Shape) -> Shape:
+def draw_retention(rng: random.Random, shape: Shape) -> Shape:
     """On some days the cluster forgets so soon that jobs outlive what it keeps, as they do after a year."""
     if rng.random() >= SHORT_RETENTION_SHARE:
         return shape
     return replace(shape, gc_delay_ms=rng.choice((15_000, 60_000)))
 
 
-def _draw_reboots(dice: Dice, shape: Shape) -> tuple[list[AnyStep], list[Timed]]:
+def draw_reboots(dice: Dice, shape: Shape) -> tuple[list[AnyStep], list[Timed]]:
     """Draw an orderly reboot of the lasting hosts: one after another, or all at once and perhaps with the masters."""
     if dice.rng.random() >= REBOOT_SHARE:
         return [], []
 
-    at_us = _time_us(dice, *MISHAPS_S)
+    at_us = draw_time_us(dice, *MISHAPS_S)
     down_us = dice.one_of(8, 40) * SECOND_US
     apart_us = dice.one_of(0, 0, 10) * SECOND_US
     agents = range(len(shape.machines))
@@ -148,12 +148,13 @@ def _draw_reboots(dice: Dice, shape: Shape) -> tuple[list[AnyStep], list[Timed]]
     return reboots, [Stop(master, at_us - SECOND_US, masters_down_us) for master in shape.hosts()[: shape.masters]]
 
 
-def _time_us(dice: Dice, from_s: float, to_s: float) -> int:
+def draw_time_us(dice: Dice, from_s: float, to_s: float) -> int:
     """A time in between, in whole tenths of a second, so that a story is easy to read."""
     return dice.rng.randrange(round(from_s * 10), round(to_s * 10)) * SECOND_US // 10
 
 
-def _draw_shape(dice: Dice) -> Shape:
+def draw_shape(dice: Dice) -> Shape:
+    """Draw the masters and the lasting hosts."""
     machines = tuple(
         Machine(
             resources=job_files.resources(
@@ -175,7 +176,7 @@ def _draw_shape(dice: Dice) -> Shape:
     )
 
 
-def _draw_endless_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
+def draw_endless_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
     """Draw the services and cron jobs that users submit within this time."""
     drawers: list[Callable[[Dice, str, str], job_files.File]] = []
     if dice.has("services"):
@@ -184,7 +185,7 @@ def _draw_endless_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
     drawers += [job_files.daemon] * dice.has("every host")
     for number, draw in enumerate(drawers):
         user, role = dice.one_of(*dice.owners)
-        at_us = _time_us(dice, 0, dice.one_of(within_s / 10, within_s / 10, within_s))
+        at_us = draw_time_us(dice, 0, dice.one_of(within_s / 10, within_s / 10, within_s))
         file = draw(dice, f"service{number}", role)
         if file.get("at_most_one") or file.get("volume"):
             file["update"].pop("order", None)
@@ -197,15 +198,15 @@ def _draw_endless_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
 
     if dice.has("cron"):
         user, role = dice.one_of(*dice.owners)
-        yield RunJob(_time_us(dice, 0, within_s), job_files.cron(dice, "cron", role), user)
+        yield RunJob(draw_time_us(dice, 0, within_s), job_files.cron(dice, "cron", role), user)
 
 
-def _draw_batches(dice: Dice, within_s: float, start_us: int = 0) -> Iterator[RunJob]:
+def draw_batches(dice: Dice, within_s: float, start_us: int = 0) -> Iterator[RunJob]:
     """Draw the batches of the shift that starts then. Their times count from that start."""
     prefix = "late" if start_us else "batch"
     names: list[str] = []
     count = dice.one_of(*dice.theme.batches)
-    for at_us in sorted(_time_us(dice, within_s / 20, within_s) for _ in range(count)):
+    for at_us in sorted(draw_time_us(dice, within_s / 20, within_s) for _ in range(count)):
         user, role = dice.one_of(*dice.owners)
         name = f"{prefix}{len(names)}"
         now_s = (START_US + start_us + at_us) // SECOND_US
@@ -218,7 +219,7 @@ def draw_guests(seed: int, within_s: float) -> list[RunJob]:
     needs more than one cpu, so that they end on any such cluster."""
     dice = Dice(random.Random(f"guests {seed}"))
     dice.features &= PORTABLE_FEATURES
-    jobs = [*_draw_batches(dice, max(1, within_s)), *_draw_endless_jobs(dice, max(1, within_s))]
+    jobs = [*draw_batches(dice, max(1, within_s)), *draw_endless_jobs(dice, max(1, within_s))]
     for step in jobs:
         for key in ("hold", "after"):  # nobody would release it, or the other job is left out
             step.file.pop(key, None)
@@ -227,19 +228,19 @@ def draw_guests(seed: int, within_s: float) -> list[RunJob]:
     return jobs
 
 
-def _draw_orders(dice: Dice, jobs: list[RunJob], start_us: int) -> Iterator[AnyStep]:
+def draw_orders(dice: Dice, jobs: list[RunJob], start_us: int) -> Iterator[AnyStep]:
     """Draw what owners do to their jobs in the shift that starts then, and what befalls single processes."""
     for step in jobs:
         name = step.file["name"]
         from_s = step.at_us / SECOND_US + 5
         for order in _ORDERS[step.kind](dice, step.file, start_us // SECOND_US):
-            yield OrderJob(_time_us(dice, from_s, from_s + BUSY_S + 30), name, order)
+            yield OrderJob(draw_time_us(dice, from_s, from_s + BUSY_S + 30), name, order)
         if step.file.get("hold") and dice.rng.random() < 0.8:
-            yield OrderJob(_time_us(dice, from_s, from_s + 50), name, {"do": "update", "hold": False})
+            yield OrderJob(draw_time_us(dice, from_s, from_s + 50), name, {"do": "update", "hold": False})
         if dice.has("orders", 0.12):
-            yield workload.CancelJob(_time_us(dice, from_s, from_s + 50), name)
+            yield workload.CancelJob(draw_time_us(dice, from_s, from_s + 50), name)
         if dice.rng.random() < (0.35 if step.kind == "service" else 0.04):
-            yield workload.CrashTask(_time_us(dice, from_s + 10, from_s + 70), name)
+            yield workload.CrashTask(draw_time_us(dice, from_s + 10, from_s + 70), name)
 
 
 def _orders_for_batch(dice: Dice, _file: job_files.File, start_s: int) -> Iterator[job_files.File]:
@@ -277,7 +278,7 @@ def _orders_for_cron(dice: Dice, file: job_files.File, _start_s: int) -> Iterato
 _ORDERS = {"batch": _orders_for_batch, "service": _orders_for_service, "cron": _orders_for_cron}
 
 
-def _draw_settings(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
+def draw_settings(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
     """Draw what is set at the start of the day."""
     if dice.has("quotas", 0.05):
         yield workload.ReserveResources(SECOND_US, dice.rng.randrange(max(1, len(shape.machines))), "b")
@@ -294,12 +295,12 @@ def _draw_settings(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
         yield workload.SetWeather(0, **weather)
 
 
-def _draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
+def draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
     """Draw what operators and providers do in one shift."""
     hosts = max(1, len(shape.machines))
 
     def when_us() -> int:
-        return _time_us(dice, 5, MISHAPS_S[1])
+        return draw_time_us(dice, 5, MISHAPS_S[1])
 
     for role in ("a", "b"):
         if dice.has("quotas", 0.7):
@@ -336,14 +337,14 @@ def _draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
 def _draw_rented_hosts(dice: Dice) -> Iterator[AnyStep]:
     for chance in (1, 0.3):
         if dice.has("ephemeral hosts", chance):
-            at_us = dice.one_of(0, _time_us(dice, 0, 30))
+            at_us = dice.one_of(0, draw_time_us(dice, 0, 30))
             yield workload.AddAgent(at_us, dice.one_of(2, 4), dice.one_of(90, 200, 1_000, 1_000, 1_000) * SECOND_US)
     if dice.has("ephemeral hosts", 0.4):
-        yield workload.AddAgent(_time_us(dice, 10, MISHAPS_S[1]))  # a lasting one
+        yield workload.AddAgent(draw_time_us(dice, 10, MISHAPS_S[1]))  # a lasting one
     if dice.has("pools", 0.02):
-        yield workload.RemovePool(_time_us(dice, *MISHAPS_S))
+        yield workload.RemovePool(draw_time_us(dice, *MISHAPS_S))
     if dice.features & {"ephemeral hosts", "pools"} and dice.rng.random() < 0.25:
-        yield workload.EndHost(_time_us(dice, 30, MISHAPS_S[1]), dice.one_of(0, 25_000))
+        yield workload.EndHost(draw_time_us(dice, 30, MISHAPS_S[1]), dice.one_of(0, 25_000))
 
 
 # -- mishaps: faults that come together -------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Draws slow and failing pulls, as a sequel to a drill. All that comes before the sequel stays as it was drawn."""
+"""Draws slow and failing pulls, as a sequel to a scene. All that comes before the sequel stays as it was drawn."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from ..runs.trial import Trial
 from ..world.faults import Crash
 from .job_files import ENDLESS_S, File, command
 
-PULL_SHARE = 0.35
-"""The share of the drills that get the sequel."""
+PULL_SHARE = 0.15
+"""The share of the scenes that get the sequel."""
 LENGTH_S = 200
 LONG_OUTAGE_S = 700
 DEADLINE = "30s"
@@ -50,6 +50,8 @@ def _draw_jobs(rng: random.Random, from_us: int, outage_s: int) -> Iterator[AnyS
     gang = task | File(container=draw_image("", "", away), gang=True, start_timeout=DEADLINE)
     yield workload.RunJob(from_us + SECOND_US, File(name="pulled-sweep", role="a", task=[sweep]), "ann")
     yield workload.RunJob(from_us + 2 * SECOND_US, File(name="pulled-gang", role="a", task=[gang]), "ann")
+
+    yield workload.LookAround(from_us + rng.randrange(30, 60 + outage_s) * SECOND_US)
 
     update = File(start_within=DEADLINE, order=rng.choice(("start-first", "stop-first")))
     changes = File(container=draw_image("", "", "-damaged"), update=update)

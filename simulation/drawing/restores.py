@@ -82,7 +82,7 @@ def draw_restore(seed: int) -> Trial:
         seed=seed,
         shape=shape,
         bad_us=release.at_us + AFTER_RELEASE_US,
-        work=(*_draw_jobs(rng), restore, release),
+        work=(*_draw_jobs(rng), restore, workload.LookAround(rng.randint(back_us, release.at_us)), release),
         faults=tuple(faults),
         cancels_jobs=True,
     )

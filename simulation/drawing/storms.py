@@ -282,6 +282,8 @@ def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
         at_us = max(0, fault_us - rng.randrange(SECOND_US))
         trial = _with_steps(trial, workload.RunJob(at_us, workload.sleepers(150, 0.02, "short"), "ann"))
     trial = _with_steps(trial, *short_work.draw_updates(random.Random(f"updates {trial.seed}"), trial.work, bad_us))
+    if rng := sometimes("onlooker", 0.5):
+        trial = _with_steps(trial, workload.LookAround(rng.randrange(bad_us)))
     rng = sometimes("actors", 0.15)
     if rng and has_feature("user_actors"):
         calls = 3 * bad_us // SECOND_US

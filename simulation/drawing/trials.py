@@ -9,17 +9,17 @@ from msgspec.structs import replace
 from ..runs.trial import Trial
 from ..world.plan import Plan
 from .days import draw_day
-from .drills import draw_drill
 from .interfaces import draw_interface_run
 from .lasting_faults import draw_lasting_fault
 from .pulls import with_drawn_pulls
 from .restores import draw_restore
+from .scenes import draw_scene
 from .storms import draw_storm
 
-SEEDS_PER_DRILL = 6
 SEEDS_PER_INTERFACE_RUN = 6
+SEEDS_PER_SCENE = 3
 RESTORE_SHARE = 0.07
-"""The share of the seeds without a drill in which a backup is restored."""
+"""The share of the seeds without a scene or an interface in which a backup is restored."""
 LASTING_SHARE = 0.18
 """The share of the other seeds with a fault that lasts."""
 STORM_SHARE = 0.3
@@ -40,10 +40,10 @@ def draw_trial(seed: int) -> tuple[Trial, Plan]:
     """
     if (seed + 1) % SEEDS_PER_INTERFACE_RUN == 0:
         trial = draw_interface_run(seed)
-    elif random.Random(f"is restore {seed}").random() < RESTORE_SHARE and seed % SEEDS_PER_DRILL:
+    elif random.Random(f"is restore {seed}").random() < RESTORE_SHARE and seed % SEEDS_PER_SCENE:
         trial = draw_restore(seed)
-    elif seed % SEEDS_PER_DRILL == 0:
-        trial = with_drawn_pulls(draw_drill(seed, turn=seed // SEEDS_PER_DRILL))
+    elif seed % SEEDS_PER_SCENE == 0:
+        trial = with_drawn_pulls(draw_scene(seed))
     elif random.Random(f"is lasting {seed}").random() < LASTING_SHARE:
         trial = draw_lasting_fault(seed)
     elif random.Random(f"kind {seed}").random() < STORM_SHARE:

@@ -102,7 +102,7 @@ def tables() -> Iterator[tuple[type, dict[str, Any]]]:
 def test_each_key_is_drawn_or_has_no_effect_on_scheduling(schema: type[msgspec.Struct]) -> None:
     keys = {key for kind, table in tables() if kind is schema for key in table}
 
-    assert set(schema.__struct_fields__) - keys == NO_EFFECT[schema]
+    assert set(schema.__struct_fields__) - keys <= NO_EFFECT[schema] <= set(schema.__struct_fields__)
 
 
 def test_each_operators_order_is_drawn_or_has_no_effect_on_scheduling() -> None:

@@ -1,0 +1,100 @@
+"""Visits that need a right: sessions in a task, and the life of a guest's key."""
+
+from __future__ import annotations
+
+import hashlib
+
+from ....protocol.ids import Address, ContainerId, FrameworkId, Principal
+from ....protocol.keys import key_id
+from ....protocol.messages.access import Invite, Join, RevokeKeys, SetHttpSecret, SignIn
+from ....protocol.messages.base import Message
+from ....protocol.messages.exec_sessions import (
+    AttachContainer,
+    ControlExec,
+    ExecResult,
+    ReadExec,
+    StartExec,
+    StartForward,
+    WriteExec,
+)
+from ....protocol.messages.values import Command
+from ....protocol.ownership import INVITED_PRINCIPAL
+from .. import workload
+from .terminal import GaveUp, Terminal, expect, is_done
+
+STRANGER = "stranger"
+"""A user with a valid key, who owns no job and is in no team."""
+INVITATION_MS = 600_000
+KEY_CHARS = 40
+
+
+async def enter_task(owner: Terminal, job_id: FrameworkId, step: workload.EnterTask) -> None:
+    """Open a session in a running task, which echoes its input. A stranger must get neither a session nor output."""
+    tasks = await owner.query("tasks", {"framework_id": job_id, "state": "RUNNING"})
+    if not tasks or not tasks[0].get("agent_address"):
+        return
+    agent: Address = tasks[0]["agent_address"]
+    container_id: ContainerId = tasks[0]["container_id"]
+
+    stranger = Terminal(owner.sim, STRANGER)
+    answer = await stranger.ask(_opening(stranger, step, stranger.new_id(), container_id), agent)
+    expect(not isinstance(answer, ExecResult), f"a stranger's {step.how} in {tasks[0]['task_id']} was not refused")
+
+    session = owner.new_id()
+    await _use_session(owner, _opening(owner, step, session, container_id), agent)
+    if step.how != "attach":
+        await _use_session(owner, WriteExec(owner.new_id(), session, 0, session.encode()), agent)
+        answer = await stranger.ask(ReadExec(stranger.new_id(), session, 0), agent)
+        expect(not isinstance(answer, ExecResult), f"a stranger has read from the session {session}")
+        echo = await _use_session(owner, ReadExec(owner.new_id(), session, 0), agent)
+        expect(echo.data == session.encode() or echo.wait_status is not None, f"{session} has echoed {echo.data!r}")
+    if step.hangs_up:
+        await _use_session(owner, ControlExec(owner.new_id(), session, hang_up=True), agent)
+
+
+def _opening(terminal: Terminal, step: workload.EnterTask, session: str, container_id: ContainerId) -> Message:
+    match step.how:
+        case "exec":
+            return StartExec(terminal.new_id(), session, container_id, Command(("cat",), input=True))
+        case "attach":
+            return AttachContainer(terminal.new_id(), session, container_id)
+        case "forward":
+            return StartForward(terminal.new_id(), session, container_id)
+
+
+async def _use_session(terminal: Terminal, request: Message, agent: Address) -> ExecResult:
+    answer = await terminal.ask(request, agent)
+    if not isinstance(answer, ExecResult) or answer.error:
+        raise GaveUp  # the task has ended or has no port, or its owner has left the team
+    return answer
+
+
+async def invite_guest(operator: Terminal, step: workload.InviteGuest) -> None:
+    """An invitation for one key must admit one key, and after a revocation nothing of the guest may be left."""
+    guest = f"guest-{operator.new_id()}"
+
+    def digest_of(purpose: str) -> str:
+        return hashlib.sha256(f"{guest} {purpose}".encode()).hexdigest()
+
+    token = digest_of("token")[:KEY_CHARS]
+    await _order(operator, Invite(operator.new_id(), token, guest, 1, INVITATION_MS, step.valid_ms))
+    holder = Terminal(operator.sim, INVITED_PRINCIPAL + key_id(token))
+    await _order(holder, Join(holder.new_id(), digest_of("key")[:KEY_CHARS], "laptop"))
+    second = await holder.ask(Join(holder.new_id(), digest_of("second key")[:KEY_CHARS], "laptop"))
+    expect(not is_done(second), f"an invitation for one key of {guest} has admitted two")
+
+    await _order(operator, SetHttpSecret(operator.new_id(), digest_of("http"), Principal(guest), "http", step.valid_ms))
+    browser = Terminal(operator.sim, guest)
+    session = await browser.ask(SignIn(browser.new_id(), digest_of("session"), link=digest_of("link")))
+    expect(not is_done(session), f"{guest} has signed in with a link that was never made")
+
+    if not step.valid_ms:
+        expect(await operator.query("keys", {"name": guest}), f"{guest} has joined, and is not listed")
+        await _order(operator, RevokeKeys(operator.new_id(), guest))
+        left = await operator.query("keys", {"name": guest})
+        expect(not left, f"{guest} was revoked, and still has {left}")
+
+
+async def _order(terminal: Terminal, order: Message) -> None:
+    answer = await terminal.ask(order)
+    expect(is_done(answer), f"{terminal.user} has sent {order!r}, and got {answer!r}")

@@ -1,0 +1,138 @@
+"""Runs a visit, which is a coroutine, on virtual time."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Coroutine, Generator, Mapping
+from typing import Any, TypeVar
+
+from ....protocol.ids import Address, OperationId, Principal
+from ....protocol.messages.base import Message
+from ....protocol.messages.questions import OperationResult, Query, QueryResult, Refused
+from ....protocol.ports import Outlet
+from ....protocol.senders import Sender
+from ...world.kernel import ActorFailed
+from ...world.world import InvariantViolation
+from ..clients import FINAL_REFUSALS
+from ..stage import Stage
+
+M = TypeVar("M", bound=Message)
+Visit = Coroutine[Any, Any, None]
+
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((OperationResult, QueryResult, Refused), Sender.ANYBODY)
+OPERATOR = "cluster"
+"""The principal of the cluster's own key."""
+PATIENCE_US = 5_000_000
+PAGE_ROWS = 7
+"""So few that a small cluster's lists have several pages."""
+MAX_PAGES = 10
+
+
+class GaveUp(Exception):
+    """The cluster cannot answer now, which ends the visit."""
+
+
+def expect(is_true: object, text: str) -> None:
+    """Fail the run unless `is_true`. The text says what the user was told instead."""
+    if not is_true:
+        raise InvariantViolation(f"answers-are-true: {text}")
+
+
+def is_done(answer: Message) -> bool:
+    """Whether the answer confirms an order."""
+    return isinstance(answer, OperationResult) and answer.ok
+
+
+class _Answer:
+    """What a visit waits for."""
+
+    def __init__(self) -> None:
+        self.visit: Visit
+
+    def __await__(self) -> Generator[_Answer, Message | None, Message | None]:
+        return (yield self)
+
+
+def resume(visit: Visit, answer: Message | None = None) -> None:
+    """Run the visit until its next request or its end. Raises ActorFailed if the code of a command raises."""
+    try:
+        visit.send(answer).visit = visit
+    except (StopIteration, GaveUp):
+        return
+    except AssertionError:
+        raise
+    except Exception as error:
+        raise ActorFailed(f"a command has raised {error!r}") from error
+
+
+class Terminal:
+    """The port of a host that has one user's key. No fault strikes that host."""
+
+    def __init__(self, sim: Stage, user: str) -> None:
+        self.sim = sim
+        self.user = user
+        self._name = f"terminal{len(sim.world.hosts)}"
+        self._requests = 0
+        self._open: dict[str, _Answer] = {}
+        host = sim.world.add_host(self._name, principal=user)
+        host.add_port("client", lambda: self).start()
+        host.restartable = False
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        # The visit goes on after this event, so that its failure does not count as the port's.
+        self.sim.world.schedule.after(0, lambda: self._end_wait(getattr(message, "operation_id", ""), message))
+
+    def close(self) -> None:
+        """Do nothing: open requests time out."""
+
+    def _end_wait(self, operation_id: str, message: Message | None) -> None:
+        waiting = self._open.pop(operation_id, None)
+        if waiting is not None:
+            resume(waiting.visit, message)
+
+    def new_id(self) -> OperationId:
+        """Return the id for the next request."""
+        self._requests += 1
+        return OperationId(f"{self._name}-{self._requests}")
+
+    async def ask(self, request: Any, to: Address | None = None) -> Message:
+        """Return the answer of `to`, or of the leader. Raises GaveUp if there is none, or only one for the moment."""
+        if to is None:
+            leader = next((master for master in self.sim.masters if master.leads), None)
+            if leader is None:
+                raise GaveUp
+            to = leader.address
+
+        schedule = self.sim.world.schedule
+        waiting = self._open[request.operation_id] = _Answer()
+        schedule.after(0, lambda: self._outlet.send(to, request))
+        schedule.after(PATIENCE_US, lambda: self._end_wait(request.operation_id, None))
+        answer = await waiting
+        if answer is None or (isinstance(answer, Refused) and answer.reason not in FINAL_REFUSALS):
+            raise GaveUp
+        if isinstance(answer, OperationResult) and answer.reason == "unavailable":
+            raise GaveUp
+        return answer
+
+    async def get(self, kind: type[M], request: Message, to: Address | None = None) -> M:
+        """Like `ask`, for a request that the cluster must not refuse."""
+        answer = await self.ask(request, to)
+        expect(isinstance(answer, kind), f"{self.user} has sent {request!r}, and got {answer!r}")
+        assert isinstance(answer, kind)
+        return answer
+
+    async def query(self, what: str, match: Mapping[str, str] | None = None, to: Address | None = None) -> list[Any]:
+        """Return the rows of a query's first MAX_PAGES pages."""
+        rows: list[Any] = []
+        after = ""
+        for _ in range(MAX_PAGES):
+            page = await self.get(QueryResult, Query(self.new_id(), what, dict(match or {}), after, PAGE_ROWS), to)
+            rows += map(json.loads, page.rows)
+            if not page.next:
+                break
+            expect(page.next != after, f"the query {what} does not get beyond {after!r}")
+            after = page.next
+        return rows

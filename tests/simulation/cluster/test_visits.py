@@ -1,0 +1,41 @@
+"""A visit passes on a sound cluster, and fails the run when the cluster tells or allows something wrong."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
+from mesos_actor.actors.inspection import queries
+from mesos_actor.actors.leader_state.key_table import KeyTable
+from mesos_actor.features.jobs.report.builder import ReportBuilder
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.testing import SECOND_US, cluster, workload
+
+AT_US = 2 * SECOND_US
+BATCH = workload.sleepers(2, 100)
+MISTAKES = [
+    (workload.LookAround(AT_US), queries, "answer", lambda *_: "no such list", "no such list"),
+    (workload.ShowJob(AT_US, "sleepers"), ReportBuilder, "_count_instances", lambda _: {"finished": 2}, "0 tasks have"),
+    (workload.TryFile(AT_US, BATCH), BatchSpec, "check_names", lambda _: 1 / 0, "ZeroDivisionError"),
+    (workload.EnterTask(AT_US, "sleepers"), ExecSessions, "_access_error", lambda *_: None, "a stranger's exec"),
+    (workload.InviteGuest(AT_US), KeyTable, "rows", lambda *_: (), "is not listed"),
+]
+
+
+def visit(step: workload.AnyStep) -> None:
+    sim = cluster(agents=1)
+    sim.play([workload.RunJob(0, BATCH, "ann"), step])
+    sim.run(8)
+
+
+@pytest.mark.parametrize(("step", "owner", "name", "mistake", "told"), MISTAKES, ids=[row[2] for row in MISTAKES])
+def test_a_visit_notices_a_mistake(
+    step: workload.AnyStep, owner: object, name: str, mistake: Any, told: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    visit(step)
+
+    monkeypatch.setattr(owner, name, mistake)
+    with pytest.raises(AssertionError, match=told):
+        visit(step)

@@ -38,6 +38,8 @@ class Recording:
         """What `workloads()` drew last."""
         self.last_call: Callable[[], object] | None = None
         """Under hypothesis: calls the test again with the arguments of its latest example."""
+        self.tolerates_unfit_jobs = False
+        """The pytest setting `sim_tolerates_unfit_jobs`."""
         self.drawn_steps = False
         """Whether a state machine drives the clusters. Its steps, which hypothesis prints, replace the replay file."""
 

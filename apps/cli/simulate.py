@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
 
 from ...protocol.errors import ConfigError
+from ...protocol.resources.bundle import Attributes
 from ...runtime.progress import activity
 from ...simulation.cluster.cluster import BrokenPromise
 from ...simulation.runs import failure_report as diagram
@@ -22,16 +23,29 @@ from ...simulation.runs.reach import format_missed, format_shares, measure_funct
 from ...simulation.runs.replay import DIRECTORY, read_replay
 from ...simulation.runs.shrink import LIMIT_S
 from ...simulation.runs.story import tell_story
-from ...simulation.runs.trial import Trial, TrialRun
+from ...simulation.runs.trial import Machine, Trial, TrialRun
 from .options import number_option, seconds_option
 from .output import fail, note
+from .simulate_files import simulate_files
 
 TOLD_EVERY_S = 5.0
 MAX_JOBS = 256
+RUNS = 100
+BAD_DAYS = 20
+HOSTS = 3
+MAX_HOSTS = 100
+RESOURCES = "cpus:8;mem:32GiB;disk:500GiB;ports:[31000-32000]"
+TASK_S = 120.0
 
 
 def sim(
-    runs: Annotated[int, number_option("How many simulations to run.", 1)] = 100,
+    files: Annotated[
+        list[Path] | None,
+        Argument(metavar="[FILE]...", help="Your own services, batches and cron jobs. Default: random jobs."),
+    ] = None,
+    runs: Annotated[
+        int | None, number_option(f"How many simulations to run. Default: {RUNS}, or {BAD_DAYS} with files.", 1)
+    ] = None,
     jobs: Annotated[int, number_option("How many simulations to run in parallel.", 1, MAX_JOBS)] = 1,
     seed: Annotated[int, number_option("The first seed.", 0)] = 0,
     check: Annotated[
@@ -57,18 +71,39 @@ def sim(
         ),
     ] = None,
     shrink_time: Annotated[float, seconds_option("How long a failing run may be shrunk.", 0)] = LIMIT_S,
+    hosts: Annotated[int, number_option("With files: how many hosts the cluster has.", 1, MAX_HOSTS)] = HOSTS,
+    resources: Annotated[str, Option(metavar="TEXT", help="With files: what each host has.")] = RESOURCES,
+    attributes: Annotated[
+        list[str] | None,
+        Option(
+            metavar="TEXT", help="With files: a host's attributes, such as zone:a. Repeat it, and hosts take turns."
+        ),
+    ] = None,
+    task_time: Annotated[float, seconds_option("With files: how long each task of a batch runs.", 1)] = TASK_S,
 ) -> None:
-    """Run simulated clusters with random faults, one for each seed, until a run fails.
+    """Run simulated clusters with random faults, one for each seed.
 
-    A run that breaks an invariant or a promise is shrunk, summarised, and written to a replay file; the exit
-    status is 1.
+    With files, play those jobs through bad days, and print how long each service was down and how much work each batch
+    repeated. The exit status is 1 if a job can never start.
+
+    Without files, search for bugs in mesos-actor until a run fails. A run that breaks an invariant or a promise is
+    shrunk, summarised, and written to a replay file; the exit status is 1.
 
     \b
-    Example: mesos-actor sim --runs 1000 --jobs 2
+    Example: mesos-actor sim web.toml sweep.toml --hosts 4
     """
-    seeds = range(seed, seed + runs)
+    default_runs = BAD_DAYS if files else RUNS
+    seeds = range(seed, seed + (runs or default_runs))
     of_shrinking = {"--shrink-time": shrink_time != LIMIT_S, "--output": output != Path(DIRECTORY)}
     of_search = {"--keep-going": keep_going, "--reach": reach is not None}
+    if files:
+        others = {"--check": check, "--jobs": jobs != 1, "--shrink-time": shrink_time != LIMIT_S}
+        _refuse_options(of_search | others, "with files")
+        simulate_files(files, _describe_hosts(hosts, resources, attributes or [""]), task_time, seeds, output)
+        return
+
+    of_hosts = {"--hosts": hosts != HOSTS, "--resources": resources != RESOURCES, "--attributes": bool(attributes)}
+    _refuse_options(of_hosts | {"--task-time": task_time != TASK_S}, "without job files")
     if check:
         _refuse_options(of_search | of_shrinking, "with --check")
         _check_determinism(seeds)
@@ -91,6 +126,15 @@ def _refuse_options(given: dict[str, bool], when: str) -> None:
     for option, is_given in given.items():
         if is_given:
             raise BadParameter(f"has no effect {when}; leave it out", param_hint=option)
+
+
+def _describe_hosts(count: int, resources: str, attributes: list[str]) -> list[Machine]:
+    if len(attributes) > count:
+        raise BadParameter(
+            f"is given more often than there are hosts ({count}); raise --hosts", param_hint="--attributes"
+        )
+    tables = [{attribute.name: attribute.value for attribute in Attributes.parse(text)} for text in attributes]
+    return [Machine(resources=resources, attributes=tables[number % len(tables)]) for number in range(count)]
 
 
 def _check_determinism(seeds: range) -> None:

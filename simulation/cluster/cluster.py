@@ -11,8 +11,8 @@
         sim.check()
 
 The framework and executor classes are those that run on a real cluster, unchanged. Commands are not run: `sleep 3`
-takes three virtual seconds, `false` fails, everything else succeeds at once, unless `runs` says otherwise. A run is
-determined by the arguments, the seed and the plan; the invariants (checks/) are checked throughout.
+takes three virtual seconds, `false` fails, a service runs on, and everything else succeeds at once, unless `runs` says
+otherwise. A run is determined by the arguments, the seed and the plan; the invariants (checks/) are checked throughout.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ from ...protocol.task_state import TaskState
 from ...raft.node_settings import NodeSettings
 from ..judge.promises import Breach
 from ..judge.record import Process, Record
+from ..judge.unfit import find_unfit_jobs
 from ..judge.verdict import judge
 from ..world.host import Host
 from ..world.machine import Disk
@@ -105,6 +106,8 @@ class SimCluster:
         """Called before the agent's first start."""
         self.read_record: Callable[[], Record] = lambda: Record(end_s=self.now_s)
         """Returns what the judge knows of the run so far. It is empty in a cluster without invariants."""
+        self.tolerates_unfit_jobs = False
+        """Set it in a test that submits a job which can never start, on purpose."""
         self.plays: list[Play] = []
         self.faults = Faults(world, self.frameworks)
         """Adds faults to the run."""
@@ -488,14 +491,29 @@ class SimCluster:
             self.world.violation = BrokenPromise(breaches[0])
             raise self.world.violation
 
+    def check_jobs_can_start(self) -> None:
+        """Raise UnfitJob for a job that the cluster has refused, or that can never start on the hosts so far."""
+        __tracebackhide__ = True
+        if self.tolerates_unfit_jobs:
+            return
+        reasons = [refusal for played in self.plays for refusal in played.refusals()]
+        reasons += find_unfit_jobs(self.read_record())
+        if reasons:
+            raise UnfitJob(reasons[0])
+
     def check(self) -> None:
-        """Check all invariants, all tables of the master and all promises once. Raises InvariantViolation, and
-        ConfigError for a fault that cannot strike."""
+        """Check all invariants, all tables of the master and all promises once. Raises InvariantViolation,
+        UnfitJob, and ConfigError for a fault that cannot strike."""
         if self.world.violation is None:
             for check in self.final_checks:
                 check()
             self.check_promises()
             self.faults.check()
+            self.check_jobs_can_start()
+
+
+class UnfitJob(AssertionError):
+    """A job of the test can never start, so the test shows nothing about that job."""
 
 
 class BrokenPromise(InvariantViolation):

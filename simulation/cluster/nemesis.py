@@ -89,6 +89,7 @@ class Nemesis:
         #: Host -> the host that has last sent it a message.
         self._peers: dict[str, str] = {}
         self._last_fault_us = -1
+        self._must_strand = order.strands_a_task
 
     def start(self) -> None:
         """Begin to watch the cluster."""
@@ -138,6 +139,9 @@ class Nemesis:
         host_kind = self._kind_of(event.host) if event.tells else None
         if host_kind is None:
             return
+        if self._must_strand and host_kind == "agent" and isinstance(event.message, RunTasks):
+            self._strand(event.host)
+            return
         if self._evictions_left and host_kind == "agent" and isinstance(event.message, RunTasks):
             self._count_start(event.host)
 
@@ -148,6 +152,18 @@ class Nemesis:
         chance = ARMING_CHANCE[host_kind] * weight
         if self._is_due((host_kind, _subject_of(event), is_writing), chance):
             self._strike_host(host, host_kind)
+
+    def _strand(self, agent: str) -> None:
+        """Cut the agent off until its new task is unreachable. Chance alone seldom does that: the outage must meet a
+        task, and outlast the pings."""
+        self._must_strand = False
+        self._faults_left -= 1
+        self._last_fault_us = self._world.elapsed_us + 1
+        self._world.add_fault(faults.Isolate(agent, self._last_fault_us, round(1.3 * self._unreachable_us())))
+
+    def _unreachable_us(self) -> int:
+        settings = self._sim.master_settings
+        return (settings.max_missed_pings + 1) * settings.ping_interval_ms * 1_000
 
     def _count_start(self, agent: str) -> None:
         self._starts_until_eviction -= 1
@@ -305,8 +321,7 @@ class Nemesis:
 
     def _draw_outage_us(self, host_kind: HostKind) -> int:
         """Return a short time, or one just below or above a timeout."""
-        settings = self._sim.master_settings
-        unreachable_us = (settings.max_missed_pings + 1) * settings.ping_interval_ms * 1_000
+        unreachable_us = self._unreachable_us()
         roll = self._rng.random()
         if roll < 0.4:
             return self._rng.choice(SHORT_US)

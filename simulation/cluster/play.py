@@ -81,6 +81,13 @@ class Play:
                 framework.info.name for framework in leader.cluster.frameworks.values() if framework.job is not None
             )
 
+    def refusals(self) -> Iterator[str]:
+        """Yield a sentence for each of its jobs that the cluster has refused."""
+        for job in self._jobs.all:
+            answer = self._clients.answer(job.submission) if job.submission else None
+            if answer is not None and not answer.ok:
+                yield f"{job.step.file['name']} was refused: {answer.text}"
+
     def wind_up(self) -> None:
         """Remove the services, cron jobs and pools, and silence the registry users and hostile clients."""
         self._jobs.remove_endless()

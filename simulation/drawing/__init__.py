@@ -8,6 +8,7 @@
     marathon_apps.py  a scene's services that were imported from Marathon
     pulls.py        a sequel to some scenes: images that come slowly, late or never
     restores.py     work that goes on after a backup, and the restore of that backup
+    bad_days.py     mishaps for somebody's own job files
     storms.py       short work under many faults of messages, disks and processes
     short_work.py   the work of such a storm
 

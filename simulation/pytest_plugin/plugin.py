@@ -28,6 +28,7 @@ MARK = "sim(**arguments): arguments of mesos_actor.testing.cluster for the fixtu
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addini("sim_tolerates_unfit_jobs", "let tests pass whose simulated jobs can never start", type="bool")
     group = parser.getgroup("mesos-actor", "simulated clusters (mesos-actor)")
     group.addoption("--sim-seed", type=int, default=0, metavar="N", help="seed of simulated clusters (default 0)")
     group.addoption(
@@ -162,13 +163,14 @@ def _attempt(name: str, told: Callable[[], str]) -> list[tuple[str, str]]:
 
 
 def _look_for_mistakes(item: pytest.Item) -> None:
-    """Fail a test whose faults could not strike, because it has tested nothing; and one in which the cluster has broken
-    a promise."""
+    """Fail a test whose faults could not strike or whose job can never start, because it has tested nothing; and one in
+    which the cluster has broken a promise."""
     recording = item.stash.get(_RECORDING, None)
     for made in recording.sims if recording is not None else ():
         made.faults.check()
         if made.world.violation is None:
             made.check_promises()
+            made.check_jobs_can_start()
 
 
 @contextlib.contextmanager
@@ -214,6 +216,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
     faults = None if replay is None else replay.faults
     work = () if replay is None else replay.work
     current = recording.current = item.stash[_RECORDING] = recording.Recording(item.nodeid, seed, faults, work)
+    current.tolerates_unfit_jobs = bool(item.config.getini("sim_tolerates_unfit_jobs"))
     try:
         return (yield)
     finally:

@@ -114,6 +114,7 @@ class Failure:
     def _fails_with(self, faults: Sequence[AnyFault]) -> bool:
         """Run the test as a replay of these faults. If it fails as before, that run becomes the one to report."""
         replay = Recording(self._recording.test, self._sim.world.seed, tuple(faults))
+        replay.tolerates_unfit_jobs = self._recording.tolerates_unfit_jobs
         recordings.current = replay
         try:
             self._call_test()

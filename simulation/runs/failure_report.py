@@ -12,7 +12,9 @@ from typing import Any
 
 import msgspec
 
+from ...features.optional import has_feature
 from ...protocol.ids import Address, node_of
+from ...protocol.messages.lane import LaneFrame
 from ...protocol.messages.scheduler import Accept, Update
 from ...protocol.messages.values import Status
 from ...protocol.task_state import TaskState
@@ -80,22 +82,39 @@ def concerning(world: World, text: str) -> list[Told]:
     if not about and not named:
         named = [host for host in world.hosts if not host.startswith(("master", "agent"))]
     told: list[Told] = []
+    frames: list[Event] = []
     authors = {callback.host for callback in world.callbacks.newest}
     for event in world.history():
         if isinstance(event.message, Update) and event.host in authors:
             continue  # its driver may have dropped it; the callbacks below tell
-        if event.kind == "fault":
+        if isinstance(event.message, LaneFrame):
+            frames.append(event)
+        elif event.kind == "fault":
             told.append(Told(event.time_us, event.host, event.host, event.detail, fault=True, telling=True))
         elif event.message is not None:
             told += _message(world, event, about, named)
         elif event.host in named and event.kind in ("start", "exit", "failed", "crash", "stop"):
             told.append(Told(event.time_us, event.host, event.host, f"{event.kind} {event.detail}".strip()))
 
+    if frames and has_feature("user_actors"):
+        told += _calls_of_actors(world, frames, about)
     for callback in world.callbacks.newest:
         is_about_it = any(f"'{word}'" in repr(callback.arguments) for word in about)
         if is_about_it or (not about and callback.host in named):
             told.append(_callback(callback))
     return sorted(told, key=lambda entry: entry.time_us)
+
+
+def _calls_of_actors(world: World, frames: Iterable[Event], about: Sequence[str]) -> Iterable[Told]:
+    from .actor_calls import CallReader
+
+    reader = CallReader()
+    for event in frames:
+        assert isinstance(event.message, LaneFrame)
+        source = world.nodes.get(node_of(Address(event.sender)), event.host)
+        for call in reader.read(event.message):
+            if not about or call.task_id in about:
+                yield Told(event.time_us, source, event.host, call.text, telling=call.is_result)
 
 
 def _callback(callback: Callback) -> Told:

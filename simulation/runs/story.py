@@ -39,7 +39,11 @@ def tell_story(sim: SimCluster, breach: Breach, faults: Sequence[AnyFault], agai
         [str(breach)],
         ["The hosts:", *_hosts(sim, until_s, record)],
         *_files(steps),
-        ["What happened:", *_events(steps, faults, breach)],
+        [
+            "What happened:",
+            *tell_events(steps, faults, breach.time_s),
+            f"  {breach.time_s:6.1f} s  the promise is broken",
+        ],
         ["Who ran where:", *timeline(record, until_s)],
         [f"again: {command}" for command in again],
     ]
@@ -81,17 +85,17 @@ def _inline(value: Any) -> str:
     return json.dumps(value)
 
 
-def _events(steps: Sequence[AnyStep], faults: Sequence[AnyFault], breach: Breach) -> Iterator[str]:
+def tell_events(steps: Sequence[AnyStep], faults: Sequence[AnyFault], until_s: float = NEVER) -> Iterator[str]:
+    """Yield a line for each of the first steps and faults up to this time, in their order."""
     files = {step.file["name"]: step.file for step in steps if isinstance(step, workload.RunJob)}
     events = [_Event(step.at_us / SECOND_US, _text_of(step, files)) for step in steps]
     events += [_Event(fault.at_us / SECOND_US, fault.text()) for fault in faults if not isinstance(fault, COUNTED)]
-    events = sorted((event for event in events if event.time_s <= breach.time_s), key=lambda event: event.time_s)
+    events = sorted((event for event in events if event.time_s <= until_s), key=lambda event: event.time_s)
     lines = [f"  {event.time_s:6.1f} s  {event.text}" for event in events]
     lines += [f"            {fault.text()}" for fault in faults if isinstance(fault, COUNTED)]
     yield from lines[:MAX_EVENTS]
     if len(lines) > MAX_EVENTS:
         yield f"            and {len(lines) - MAX_EVENTS} more"
-    yield f"  {breach.time_s:6.1f} s  the promise is broken"
 
 
 def _text_of(step: AnyStep, files: dict[str, dict[str, Any]]) -> str:
@@ -108,6 +112,8 @@ def _text_of(step: AnyStep, files: dict[str, dict[str, Any]]) -> str:
         case workload.OrderJob():
             keys = ", ".join(f"{key} = {_inline(value)}" for key, value in step.order.items() if key != "do")
             return f"{step.job} gets the order {step.order['do']} {keys}".strip()
+        case workload.DrainAgent(evicts=True, deadline_ms=0, force=False):
+            return f"agent{step.agent} is drained for {step.lasts_us / SECOND_US:g} s"
         case workload.CancelJob():
             return f"{step.job} is cancelled"
         case workload.CrashTask():

@@ -33,6 +33,8 @@ SIM_SETTINGS = settings(
 MAX_SEED = 1 << 20
 ENABLING_CHANCE = {"crash": 0.85, "lose": 0.7, "drop": 0.7}
 """Of the kinds of fault that most mistakes need. Every other kind is enabled in half of the examples."""
+STRANDING_CHANCE = 0.3
+"""Of an outage that is aimed at a task. Other faults, such as a failover, keep some of these from having an effect."""
 EVICTION_CHANCE = 0.3
 """Of each of the three ways in which other people take a task away. Two examples in three have one."""
 
@@ -98,7 +100,8 @@ def fault_plans(
     enabled = [kind for kind in kinds if kind not in EVICTIONS and rng.random() < ENABLING_CHANCE.get(kind, 0.5)]
     seed ^= rng.randrange(MAX_SEED)
     enabled += [kind for kind in kinds if kind in EVICTIONS and rng.random() < EVICTION_CHANCE]
-    return Plan.of([replace(order, seed=seed, kinds=tuple(enabled) or order.kinds)])
+    strands_a_task = "isolate" in kinds and random.Random(seed).random() < STRANDING_CHANCE
+    return Plan.of([replace(order, seed=seed, kinds=tuple(enabled) or order.kinds, strands_a_task=strands_a_task)])
 
 
 @st.composite

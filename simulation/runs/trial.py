@@ -50,6 +50,8 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
     """As for `mesos-actor start --resources`."""
     rack: str = "a"
     """The value of its attribute `rack`."""
+    attributes: dict[str, str] = {}
+    """Further attributes, which replace those of the same names."""
     isolation: str = "cgroups"
     """`cgroups` or `process`."""
     invited: bool = False
@@ -125,12 +127,14 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 network=NetworkSettings(fifo=self.fifo, bytes_per_s=self.link_bytes_per_s), sync_us=self.sync_us
             ),
         )
+        sim.tolerates_unfit_jobs = True  # they are drawn on purpose
         sim.cloud.weather.boot_s = self.boot_s
         for machine in self.machines:
             settings = {"isolation": machine.isolation, **HEALTH_CHECK_SETTINGS}
+            of_gpus = GPUS_BY_RACK.get(machine.rack, {}) if "gpus" in machine.resources else {}
             sim.add_agent(
                 machine.resources,
-                {"rack": machine.rack} | (GPUS_BY_RACK.get(machine.rack, {}) if "gpus" in machine.resources else {}),
+                {"rack": machine.rack} | of_gpus | machine.attributes,
                 settings,
                 invited=machine.invited,
                 has_health_check=machine.has_health_check,

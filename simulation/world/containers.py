@@ -16,7 +16,7 @@ import msgspec
 from ...isolation.disk.fullness import Space
 from ...isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES
 from ...isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter, recovered_of
-from ...protocol.environment import INDEX
+from ...protocol.environment import INDEX, LAUNCH, TASK_ID
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
@@ -135,7 +135,8 @@ class Fate(Enum):
 def run_of(launch: LaunchContainer) -> Run:
     """What a command does by default: `true`, `false`, `sleep SECONDS`, `echo WORDS`, `exit STATUS`, `no-such-program`,
     and `sim-task SECONDS STATUS`, which writes the file `result` and may be followed by `ignores-term`, `idles` and
-    `succeeds-from=INDEX`. Anything else succeeds at once. An executor runs until it is killed.
+    `succeeds-from=INDEX`. With any other command, a service's copy runs until it is killed, and any other task succeeds
+    at once. An executor runs until it is killed.
 
     Example:
         def runs(launch):
@@ -169,7 +170,8 @@ def run_of(launch: LaunchContainer) -> Run:
         return Run(duration_us=None, copies_input=True)
     if program == "no-such-program":
         return Run(fails="spawn", text="no such program: 'no-such-program'")
-    return Run()
+    is_copy = LAUNCH in launch.command.env and ":" not in launch.env.get(TASK_ID, "")  # a helper's id has a colon
+    return Run(duration_us=None) if is_copy and program != "true" else Run()
 
 
 def _is_spared(launch: LaunchContainer, last_word: str) -> bool:

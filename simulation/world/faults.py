@@ -537,6 +537,7 @@ class RandomFaults(Fault, frozen=True):
         masters: Only the first so many masters are struck. None: all.
         agents: The same for agents.
         frameworks: The same for frameworks.
+        strands_a_task: Whether one fault cuts off a host that has just got a task, until that is unreachable.
     """
 
     seed: int
@@ -547,6 +548,7 @@ class RandomFaults(Fault, frozen=True):
     masters: int | None = None
     agents: int | None = None
     frameworks: int | None = None
+    strands_a_task: bool = False
 
     def __post_init__(self) -> None:
         if not self.kinds or not set(self.kinds) <= set(KINDS):

@@ -17,6 +17,7 @@ KERNEL = ("protocol", "actors", "transport", "runtime", "isolation", "raft")
 SIMULATED_BY = {
     "user_actors": (
         "simulation.cluster.user_actors",
+        "simulation.runs.actor_calls",
         "simulation.cluster.sample_actors",
         "simulation.checks.user_actors",
     ),

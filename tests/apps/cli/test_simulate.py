@@ -78,6 +78,28 @@ def test_a_search_can_list_all_failures_and_the_lines_that_it_missed(
     assert "Invitations.__init__" not in missed
 
 
+@pytest.mark.slow
+def test_own_files_are_played_through_bad_days(tmp_path: Path) -> None:
+    (tmp_path / "db.toml").write_text('name = "db"\nshell = "exec serve $PORT0"\nports = 1\nsecrets = ["password"]')
+    (tmp_path / "sweep.toml").write_text('name = "sweep"\n[[task]]\nname = "t"\ncommand = ["train"]\ninstances = 3')
+
+    ended = command("sim", "db.toml", "sweep.toml", "--runs", "3", "--hosts", "1", "--task-time", "4m", cwd=tmp_path)
+
+    assert ended.status == 0, ended
+    assert re.search(r"^db +[1-3] +mean [1-9]", ended.out, re.MULTILINE), ended
+    assert re.search(r"^sweep +0 +0 +mean [1-9]", ended.out, re.MULTILINE), ended
+    assert "The worst day (--seed " in ended.out
+
+
+def test_an_own_file_that_can_never_start_is_an_error(tmp_path: Path) -> None:
+    (tmp_path / "big.toml").write_text('name = "big"\nshell = "serve"\ngpus = 1')
+
+    ended = command("sim", "big.toml", "--hosts", "1", cwd=tmp_path)
+
+    assert ended.status == 1, ended
+    assert "big can never start: it needs gpus:1" in ended.err
+
+
 def test_a_replay_that_ends_well_says_so(tmp_path: Path) -> None:
     ended = command("replay", str(FILE), "--svg", "picture.svg", cwd=tmp_path)
 
@@ -104,6 +126,7 @@ def test_a_diagram_and_a_trace_are_printed(tmp_path: Path) -> None:
     [
         (("sim", "--runs", "0"), "not a whole number"),
         (("sim", "--check", "--keep-going"), "has no effect with --check"),
+        (("sim", "--hosts", "2"), "has no effect without job files"),
         (("replay", "nowhere.json"), "cannot be read"),
         (("replay", str(FILE), "--diff", "other"), "the run without faults"),
         (("replay", str(FILE), "--pdb"), "--until"),

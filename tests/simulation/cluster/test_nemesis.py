@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from hypothesis import Phase, given, settings
 
-from mesos_actor import ConfigError, Framework
-from mesos_actor.testing import SECOND_US, Plan, SimCluster, cluster, faults, workload
+from mesos_actor import ConfigError, Framework, TaskState
+from mesos_actor.testing import SECOND_US, SIM_SETTINGS, Plan, SimCluster, cluster, fault_plans, faults, workload
 
 
 def played(*planned: faults.AnyFault, for_s: float = 15, **shape: Any) -> SimCluster:
@@ -74,6 +75,24 @@ def test_every_spelling_names_the_first_master(name: str, masters: int) -> None:
 def test_a_fault_that_cannot_strike_is_an_error(fault: faults.AnyFault, reason: str) -> None:
     with pytest.raises(ConfigError, match=reason):
         played(fault, for_s=2).check()
+
+
+@pytest.mark.slow
+def test_one_plan_in_ten_makes_a_task_unreachable() -> None:
+    met = []
+
+    @settings(SIM_SETTINGS, max_examples=60, derandomize=True, phases=[Phase.generate])
+    @given(fault_plans())
+    def play(plan: Plan) -> None:
+        sim = cluster(plan=plan, invariants=False)
+        sim.play([workload.RunJob(0, workload.sleepers(6, 2) | {"failover_timeout": "10m"}, attached=True)])
+        sim.run(60)
+        met.append(any(status.state is TaskState.UNREACHABLE for status in sim.frameworks[0].statuses))
+
+    play()
+    print("RATE", sum(met), len(met))
+
+    assert sum(met) >= len(met) / 10
 
 
 def test_an_unknown_kind_is_refused() -> None:

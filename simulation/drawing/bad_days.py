@@ -1,0 +1,78 @@
+"""Draws bad days for somebody's own job files: the files are applied at the start, and then mishaps follow."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from ...actors.actor import SECOND_US
+from ...features.jobs.specs.definition import secrets_of
+from ..cluster import workload
+from ..cluster.workload import AnyStep, RunJob
+from ..judge.files import seconds
+from ..runs.trial import Machine, Shape, Trial
+from ..world.faults import Timed
+from . import days
+from .job_files import ENDLESS_S, Dice, File, command
+
+LENGTH_S = 600
+MISHAPS_S = (20, 240)
+MISHAPS = (
+    days.cable_is_pulled,
+    days.masters_restart,
+    days.rolling_reboot,
+    days.agents_restart,
+)
+LOSSES = (days.host_dies, days.host_dies_with_its_master)
+"""A day has at most one of these, so that it keeps its other hosts."""
+LEFT_OUT = {"shell", "uris", "files", "item_files", "workdir", "packages", "stdout", "stderr", "output_files"}
+LEFT_OUT |= {"notify", "hold", "start_at"}
+"""What only a real process needs, and what would put a job off until after the day."""
+
+
+def plan_calm_day(files: Sequence[File], machines: Sequence[Machine], task_s: float) -> Trial:
+    """Return a day without mishaps for these valid files. Each task of a batch takes `task_s`."""
+    work: list[AnyStep] = [workload.SetLoad(0, 1)]
+    for file in files:
+        job = RunJob(2 * SECOND_US, _with_simulated_commands(file, task_s if "task" in file else ENDLESS_S))
+        work += (workload.SetSecret(0, file.get("role", "*"), name) for name in sorted(secrets_of(job.kind, job.file)))
+        work.append(job)
+        if job.kind == "cron":  # its schedule may have no time within the day
+            work.append(workload.OrderJob(5 * SECOND_US, file["name"], {"do": "trigger"}))
+
+    shape = Shape(masters=1, agents=0, machines=tuple(machines))
+    return Trial(shape=shape, bad_us=LENGTH_S * SECOND_US, work=tuple(work), cancels_jobs=True)
+
+
+def _with_simulated_commands(table: File, lasts_s: float) -> File:
+    simulated = {key: value for key, value in table.items() if key not in LEFT_OUT}
+    for key, inner_s in {"task": lasts_s, "init": 1, "sidecar": ENDLESS_S, "service": ENDLESS_S}.items():
+        if key in table:
+            simulated[key] = [_with_simulated_commands(inner, inner_s) for inner in table[key]]
+    if "task" not in table:
+        limit_s = seconds(table.get("time_limit", 0))
+        simulated["command"] = command(min(lasts_s, limit_s / 2) if limit_s else lasts_s)
+    return simulated
+
+
+def draw_bad_day(calm: Trial, seed: int) -> Trial:
+    """Return the calm day with the mishaps of a seed."""
+    dice = Dice(random.Random(f"bad day {seed}"))
+    mishaps = dice.rng.sample([*MISHAPS, dice.one_of(*LOSSES)], 2)
+    faults: list[Timed] = []
+    for mishap in mishaps:
+        faults += mishap(dice, calm.shape, days.draw_time_us(dice, *MISHAPS_S))
+
+    work = sorted([*calm.work, *_draw_steps(dice, calm)], key=lambda step: step.at_us)
+    return replace(calm, seed=seed, work=tuple(work), faults=tuple(sorted(faults, key=lambda fault: fault.at_us)))
+
+
+def _draw_steps(dice: Dice, calm: Trial) -> Iterator[AnyStep]:
+    if dice.rng.random() < 0.3:
+        host = dice.rng.randrange(len(calm.shape.machines))
+        yield workload.DrainAgent(days.draw_time_us(dice, *MISHAPS_S), host, 60 * SECOND_US)
+    for step in calm.work:
+        if isinstance(step, RunJob) and step.kind == "service" and dice.rng.random() < 0.3:
+            yield workload.CrashTask(days.draw_time_us(dice, *MISHAPS_S), step.file["name"])

@@ -1,0 +1,147 @@
+"""Measures what a day has cost each job: the time in which a service was down, and the work that a batch repeated."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+from ...actors.actor import SECOND_US
+from ..cluster.cluster import SimCluster, UnfitJob
+from ..judge.files import BatchFile, ServiceFile
+from ..judge.record import NEVER, Job, Process, Record, Span
+from ..world.faults import AnyFault, Isolate
+from .trial import Trial, TrialRun
+
+
+class Downtime(NamedTuple):
+    """Of one service, from when its first copy was ready."""
+
+    down_s: float
+    """No ready copy could be reached."""
+    short_s: float
+    """Fewer could be reached than its file asks for. This includes `down_s`."""
+
+
+class Repeats(NamedTuple):
+    """Of one batch, or of all runs of a cron job."""
+
+    tasks: int
+    """The attempts after which their instance started again."""
+    lost_s: float
+    """For how long those attempts had run."""
+    has_failed: bool
+    is_unfinished: bool
+
+
+class Harm(NamedTuple):
+    """What one day has done to the jobs, by their names."""
+
+    services: dict[str, Downtime]
+    batches: dict[str, Repeats]
+
+
+def check_calm_day(trial: Trial) -> None:
+    """Play a day without mishaps. Raises UnfitJob for a job that does not start even then."""
+    sim = _play_day(trial)
+    sim.tolerates_unfit_jobs = False
+    sim.check_jobs_can_start()
+
+    record = sim.read_record()
+    for name, jobs in _jobs_by_name(record).items():
+        if not _processes_of(record, jobs):
+            raise UnfitJob(f"{name} does not start beside the other jobs, even on a day without mishaps")
+
+
+def measure_day(trial: Trial) -> Harm:
+    """Play the day. Raises AssertionError if the cluster breaks an invariant or a promise."""
+    sim = _play_day(trial)
+    record = sim.read_record()
+
+    harm = Harm({}, {})
+    for name, jobs in _jobs_by_name(record).items():
+        if isinstance(jobs[0].file, BatchFile):
+            harm.batches[name] = _count_repeats(record, jobs)
+        elif not jobs[0].file.parent:  # the workers of a batch end with it, and have no clients
+            harm.services[name] = _measure_downtime(record, jobs[0], trial.faults)
+    return harm
+
+
+def _play_day(trial: Trial) -> SimCluster:
+    run = TrialRun(trial)
+    run.play_until(trial.bad_us)
+    if run.error is not None:
+        raise run.error
+    assert run.sim is not None
+    run.sim.check_promises()
+    return run.sim
+
+
+def _jobs_by_name(record: Record) -> dict[str, list[Job]]:
+    jobs: dict[str, list[Job]] = {}
+    for job in record.jobs:
+        jobs.setdefault(job.name, []).append(job)
+    return jobs
+
+
+def _processes_of(record: Record, jobs: Sequence[Job]) -> list[Process]:
+    ids = {job_id for job in jobs for job_id in job.ids}
+    return [process for process in record.processes if process.job_id in ids and not process.is_helper]
+
+
+def _count_repeats(record: Record, jobs: Sequence[Job]) -> Repeats:
+    file = jobs[0].file
+    assert isinstance(file, BatchFile)
+    attempts = _processes_of(record, jobs)
+    latest = {(attempt.job_id, file.group_of(attempt.task_id), attempt.index): attempt for attempt in attempts}
+    kept = set(latest.values())
+    repeated = [attempt for attempt in attempts if attempt not in kept]
+    return Repeats(
+        tasks=len(repeated),
+        lost_s=sum(min(attempt.end_s, record.end_s) - attempt.start_s for attempt in repeated),
+        has_failed=any(job.outcome.startswith("failed") for job in jobs),
+        is_unfinished=jobs[0].ended_s == NEVER,
+    )
+
+
+class _HostSpan(NamedTuple):
+    host: str
+    start_s: float
+    end_s: float
+
+
+def _measure_downtime(record: Record, job: Job, faults: Sequence[AnyFault]) -> Downtime:
+    assert isinstance(job.file, ServiceFile)
+    wanted = job.file.fewest
+    if job.file.every_host:
+        wanted = sum(job.file.suits(host.attributes) for host in record.hosts)
+
+    ready = list(_ready_spans(_processes_of(record, [job]), job.file.has_checks))
+    cuts = [_span_of(fault) for fault in faults if isinstance(fault, Isolate)]
+    first_s = min((span.start_s for span in ready), default=job.submitted_s)
+    changes_s = {time_s for span in (*ready, *cuts) for time_s in (span.start_s, span.end_s)}
+    within_s = sorted(time_s for time_s in changes_s if first_s < time_s < record.end_s)
+
+    down_s = 0.0
+    short_s = 0.0
+    for from_s, to_s in pairwise([first_s, *within_s, record.end_s]):
+        cut_off = {cut.host for cut in cuts if cut.start_s <= from_s < cut.end_s}
+        copies = sum(span.start_s <= from_s < span.end_s and span.host not in cut_off for span in ready)
+        if not copies:
+            down_s += to_s - from_s
+        if copies < max(1, wanted):
+            short_s += to_s - from_s
+    return Downtime(down_s, short_s)
+
+
+def _ready_spans(copies: Sequence[Process], has_checks: bool) -> Iterator[_HostSpan]:
+    for copy in copies:
+        spans = copy.readiness
+        if spans is None:
+            spans = () if has_checks else (Span(copy.start_s),)
+        yield from (_HostSpan(copy.host, span.start_s, min(span.end_s, copy.works_until_s)) for span in spans)
+
+
+def _span_of(cut: Isolate) -> _HostSpan:
+    end_us = NEVER if cut.lasts_us is None else cut.at_us + cut.lasts_us
+    return _HostSpan(cut.host, cut.at_us / SECOND_US, end_us / SECOND_US)

@@ -1,0 +1,31 @@
+"""The figures of `sim FILE…`, on days whose harm is known."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.simulation.drawing.bad_days import plan_calm_day
+from mesos_actor.simulation.runs.harm import measure_day
+from mesos_actor.simulation.runs.trial import Machine
+from mesos_actor.testing import SECOND_US, faults, workload
+
+
+@pytest.mark.parametrize(
+    ("fault", "down_s", "repeated"),
+    [
+        (faults.Crash("agent0", 22 * SECOND_US, 10 * SECOND_US), 0, 0),
+        (faults.Isolate("agent0", 22 * SECOND_US, 10 * SECOND_US), 10, 0),
+        (faults.Crash("agent0", 22 * SECOND_US, 10 * SECOND_US, machine=True), 10, 2),
+    ],
+)
+def test_only_what_users_would_notice_counts(fault: faults.AnyFault, down_s: float, repeated: int) -> None:
+    files = [{"name": "db", "shell": "serve"}, workload.sleepers(2, 1)]
+    calm = plan_calm_day(files, [Machine(resources="cpus:4;mem:1024")], task_s=40)
+
+    harm = measure_day(replace(calm, faults=(fault,), bad_us=100 * SECOND_US))
+
+    assert harm.services["db"].down_s == pytest.approx(down_s, rel=0.3)
+    assert harm.batches["sleepers"].tasks == repeated
+    assert harm.batches["sleepers"].lost_s == pytest.approx(20 * repeated, rel=0.1)
+    assert not harm.batches["sleepers"].is_unfinished

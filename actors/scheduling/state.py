@@ -8,6 +8,7 @@ from __future__ import annotations
 import enum
 from collections import Counter
 from collections.abc import Container, Hashable, Iterable, Iterator, Mapping
+from contextlib import ExitStack
 from operator import add, sub
 from typing import NamedTuple, TypeVar
 
@@ -377,7 +378,7 @@ class SchedulingState:
 
         account = account or job.account
         if account is not None and self.book is not None:
-            cut = within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees)
+            cut = self._cut_to_quota(job, account, bundle)
             if cut is not bundle:
                 self.book.is_holding_back = True
                 if cut is None or not self.is_useful(job, cut[1]):
@@ -398,6 +399,19 @@ class SchedulingState:
             if offer_filter.blocks(resources, host.version):
                 return Withheld.FILTERED
         return bundle
+
+    def _cut_to_quota(self, job: QueueEntry, account: QuotaAccount, bundle: Bundle) -> Bundle | None:
+        """A replacement goes before the queue and its plans. Without the claims of higher priorities, a preempted copy
+        would take back the quota that it has just freed, and be preempted again for ever."""
+        if not self.claims or job not in self.replacing:
+            return within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees)
+
+        with ExitStack() as charges:
+            for claim in self.claims.values():
+                if claim.job.account is not None and self.outranks(claim.job, job):
+                    claim.job.account.charge(claim.load.vector)
+                    charges.callback(claim.job.account.charge, claim.load.vector, -1)
+            return within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees)
 
     def is_kept_from(self, job: QueueEntry, host: Host) -> bool:
         """Whether the agent waits for the copies of other frameworks."""

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.testing import SimCluster, workload
+from mesos_actor.testing import SimCluster, cluster, workload
 from tests.simulation.checks.elastic_scene import Scene
 
 pytestmark = pytest.mark.slow
@@ -44,6 +44,25 @@ def test_the_quota_that_early_victims_free_is_kept_until_the_last_has_ended() ->
 
     assert scene.running(30) == {"urgent": 1}
     assert scene.launches["sweep"] == 2
+
+
+@pytest.mark.parametrize("limit", ["limit_cpus", "each_user_cpus"])
+def test_preempted_services_do_not_take_the_freed_quota_back(limit: str) -> None:
+    sim = cluster(agents=2)
+    set_limit(sim, **{limit: 2})
+    service = {"role": "lab", "kill_grace": 5, "constraints": ["hostname==host0"]}
+    quick = service | {"name": "quick", "command": ["sim-task", "1000", "0"]}
+    slow = service | {"name": "slow", "command": ["sim-task", "1000", "0", "ignores-term"]}
+    urgent = workload.sleepers(1, 60, cpus=2, constraints=["hostname==host1"]) | {"role": "lab", "priority": 2}
+    sim.play(workload.RunJob(0, file, "ann") for file in (quick, slow))
+    sim.run(15)
+
+    sim.play([workload.RunJob(0, urgent, "ann")])
+    sim.run(40)
+    assert [process.host for process in sim.ledger()] == ["agent0", "agent0", "agent1"]
+
+    sim.run(40)
+    assert [process.host for process in sim.ledger() if process.works_at(sim.now_s)] == ["agent0", "agent0"]
 
 
 def test_preemptible_work_above_a_lowered_limit_runs_until_a_colleague_waits() -> None:

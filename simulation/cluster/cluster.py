@@ -499,7 +499,8 @@ class SimCluster:
         reasons = [refusal for played in self.plays for refusal in played.refusals()]
         reasons += find_unfit_jobs(self.read_record())
         if reasons:
-            raise UnfitJob(reasons[0])
+            self.world.violation = UnfitJob(reasons[0])
+            raise self.world.violation
 
     def check(self) -> None:
         """Check all invariants, all tables of the master and all promises once. Raises InvariantViolation,
@@ -512,7 +513,7 @@ class SimCluster:
             self.check_jobs_can_start()
 
 
-class UnfitJob(AssertionError):
+class UnfitJob(InvariantViolation):
     """A job of the test can never start, so the test shows nothing about that job."""
 
 

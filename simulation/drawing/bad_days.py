@@ -13,7 +13,7 @@ from ..cluster import workload
 from ..cluster.workload import AnyStep, RunJob
 from ..judge.files import seconds
 from ..runs.trial import Machine, Shape, Trial
-from ..world.faults import Timed
+from ..world.faults import Crash, Timed, hosts_of
 from . import days
 from .job_files import ENDLESS_S, Dice, File, command
 
@@ -66,7 +66,17 @@ def draw_bad_day(calm: Trial, seed: int) -> Trial:
         faults += mishap(dice, calm.shape, days.draw_time_us(dice, *MISHAPS_S))
 
     work = sorted([*calm.work, *_draw_steps(dice, calm)], key=lambda step: step.at_us)
-    return replace(calm, seed=seed, work=tuple(work), faults=tuple(sorted(faults, key=lambda fault: fault.at_us)))
+    return replace(calm, seed=seed, work=tuple(work), faults=tuple(_of_living_hosts(faults)))
+
+
+def _of_living_hosts(faults: list[Timed]) -> Iterator[Timed]:
+    """Yield the faults in their order, without those of a host that is lost by then."""
+    lost: set[str] = set()
+    for fault in sorted(faults, key=lambda fault: fault.at_us):
+        if lost.isdisjoint(hosts_of(fault)):
+            yield fault
+        if isinstance(fault, Crash) and fault.restart_after_us is None:
+            lost.add(fault.host)
 
 
 def _draw_steps(dice: Dice, calm: Trial) -> Iterator[AnyStep]:

@@ -33,7 +33,7 @@ SIM_SETTINGS = settings(
 MAX_SEED = 1 << 20
 ENABLING_CHANCE = {"crash": 0.85, "lose": 0.7, "drop": 0.7}
 """Of the kinds of fault that most mistakes need. Every other kind is enabled in half of the examples."""
-STRANDING_CHANCE = 0.3
+STRANDING_CHANCE = 0.35
 """Of an outage that is aimed at a task. Other faults, such as a failover, keep some of these from having an effect."""
 EVICTION_CHANCE = 0.3
 """Of each of the three ways in which other people take a task away. Two examples in three have one."""

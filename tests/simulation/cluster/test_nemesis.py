@@ -90,7 +90,6 @@ def test_one_plan_in_ten_makes_a_task_unreachable() -> None:
         met.append(any(status.state is TaskState.UNREACHABLE for status in sim.frameworks[0].statuses))
 
     play()
-    print("RATE", sum(met), len(met))
 
     assert sum(met) >= len(met) / 10
 

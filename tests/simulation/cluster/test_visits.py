@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
 from mesos_actor.actors.inspection import queries
 from mesos_actor.actors.leader_state.key_table import KeyTable
 from mesos_actor.features.jobs.report.builder import ReportBuilder
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.protocol.access import Access
 from mesos_actor.testing import SECOND_US, cluster, workload
 
 AT_US = 2 * SECOND_US
@@ -19,7 +19,7 @@ MISTAKES = [
     (workload.LookAround(AT_US), queries, "answer", lambda *_: "no such list", "no such list"),
     (workload.ShowJob(AT_US, "sleepers"), ReportBuilder, "_count_instances", lambda _: {"finished": 2}, "0 tasks have"),
     (workload.TryFile(AT_US, BATCH), BatchSpec, "check_names", lambda _: 1 / 0, "ZeroDivisionError"),
-    (workload.EnterTask(AT_US, "sleepers"), ExecSessions, "_access_error", lambda *_: None, "a stranger's exec"),
+    (workload.EnterTask(AT_US, "sleepers"), Access, "may", lambda *_: True, "stranger"),
     (workload.InviteGuest(AT_US), KeyTable, "rows", lambda *_: (), "is not listed"),
 ]
 

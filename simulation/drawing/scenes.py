@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -98,15 +99,16 @@ def _draw_jobs(dice: Dice) -> list[RunJob]:
 
 
 def _draw_moves(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
+    """The command `volume move` checks a service's constraints itself, and the step does not."""
     for job in jobs:
-        if "volume" in job.file and dice.rng.random() < 0.5:
+        if "volume" in job.file and "constraints" not in job.file and dice.rng.random() < 0.5:
             yield workload.MoveVolume(draw_time_us(dice, *MISHAPS_S), f"{job.file['name']}.data.0")
 
 
 def _draw_hampered_host(dice: Dice, shape: Shape) -> Iterator[Timed]:
     """Sometimes a host still answers, but its disk is full or its launcher stands still."""
     if dice.rng.random() < 0.25:
-        kind = dice.one_of(FullDisk, Stuck)
+        kind = FullDisk if dice.one_of("disk", "launcher") == "disk" else Stuck
         host = dice.one_of(*shape.hosts()[shape.masters :])
         yield kind(host, draw_time_us(dice, 3, 60), dice.one_of(10, 45, 90) * SECOND_US)
 
@@ -115,7 +117,7 @@ def _draw_spoilt_launches(dice: Dice, shape: Shape) -> Iterator[Launch]:
     """Sometimes one host spoils several launches in a row, while the other host works."""
     if dice.rng.random() < 0.12:
         host = dice.one_of(*shape.hosts()[shape.masters :])
-        fate = dice.one_of("fail", "fail", "oom")
+        fate: Literal["fail", "oom"] = dice.one_of("fail", "fail", "oom")
         yield from (Launch(host, nth, fate) for nth in range(dice.one_of(2, 12)))
 
 

@@ -86,7 +86,7 @@ def sim(
     With files, play those jobs through bad days, and print how long each service was down and how much work each batch
     repeated. The exit status is 1 if a job can never start.
 
-    Without files, search for bugs in mesos-actor until a run fails. A run that breaks an invariant or a promise is
+    Without files, search for bugs in the cluster until a run fails. A run that breaks an invariant or a promise is
     shrunk, summarised, and written to a replay file; the exit status is 1.
 
     \b

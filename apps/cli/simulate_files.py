@@ -46,11 +46,9 @@ def simulate_files(paths: Sequence[Path], machines: list[Machine], task_s: float
         fail(f"{error}. To describe your own hosts, use --hosts, --resources and --attributes")
     except AssertionError as error:
         replay = Replay(broken=broken_by(error), trial=day).write(output)
-        fail(f"mesos-actor itself has failed: {error}\nsee what happened: mesos-actor replay {replay}")
+        fail(f"the cluster has a bug, and not your file: {error}\nsee what happened: mesos-actor replay {replay}")
 
-    print(
-        f"Bad days: {len(seeds)}, of {LENGTH_S // 60} minutes. Hosts: {len(machines)}, with {machines[0].resources}"
-    )
+    print(f"Bad days: {len(seeds)}, of {LENGTH_S // 60} minutes. Hosts: {len(machines)}, with {machines[0].resources}")
     _print_table([_service_row(name, harms) for name in names if name in harms[seeds[0]].services])
     _print_table([_batch_row(name, harms) for name in names if name in harms[seeds[0]].batches])
     _print_worst_day(calm, harms)

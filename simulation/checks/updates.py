@@ -5,6 +5,7 @@ from __future__ import annotations
 from ...features.jobs.service.copies import Copy
 from ...features.jobs.service.scheduler import Service
 from ...features.jobs.service.state import ServiceState, part_of
+from ...features.jobs.service.version import MAIN
 from ...protocol.ids import AgentId, FrameworkId, TaskId
 from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import InverseOffers
@@ -65,7 +66,9 @@ class UpdatesMakeNothingWorse(ClusterInvariant):
                     self._judge(state, *key)
 
     def _is_up(self, key: TaskKey) -> bool:
-        return set(self._parts.get(key, {}).values()) == {(True, None)}
+        """While its init step runs, a copy has no update of its main task yet."""
+        parts = self._parts.get(key, {})
+        return MAIN in parts and set(parts.values()) == {(True, None)}
 
     def _is_down(self, key: TaskKey) -> bool:
         return (False, None) in self._parts.get(key, {}).values()

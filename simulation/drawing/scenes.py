@@ -63,12 +63,13 @@ def draw_scene(seed: int) -> Trial:
         steps += (workload.FormTeam(0, role, members) for role, members in TEAMS.items())
     steps += (workload.SetSecret(0, role, file_details.SECRET) for role in TEAMS)
     steps.append(workload.AskStatus((LENGTH_S - 5) * SECOND_US))
+    faults.sort(key=lambda fault: fault.at_us)
     return Trial(
         seed=seed,
         shape=shape,
         bad_us=LENGTH_S * SECOND_US,
         work=tuple(sorted(steps, key=lambda step: step.at_us)),
-        faults=(*sorted(faults, key=lambda fault: fault.at_us), *_draw_spoilt_launches(dice, shape)),
+        faults=(*faults, *_draw_spoilt_launches(dice, shape)),
         cancels_jobs=True,
     )
 

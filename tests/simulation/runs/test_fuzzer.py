@@ -290,7 +290,7 @@ def test_random_runs_have_jobs_checks_and_drains_and_find_an_ignored_cordon(monk
 
 
 def test_the_calls_of_registry_users_do_not_grow_with_the_length_of_a_run() -> None:
-    trials = [draw_trial(seed)[0] for seed in range(150)]
+    trials = [draw_trial(seed)[0] for seed in range(400)]
 
     calls = [
         step.users * trial.bad_us // step.pace_us

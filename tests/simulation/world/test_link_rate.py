@@ -22,4 +22,4 @@ def test_a_large_message_takes_its_time(bytes_per_s: int, took_s: int) -> None:
 
 
 def test_narrow_links_are_drawn() -> None:
-    assert {draw_trial(seed)[0].shape.link_bytes_per_s for seed in range(60)} == {0, *NARROW_BYTES_PER_S}
+    assert {draw_trial(seed)[0].shape.link_bytes_per_s for seed in range(200)} == {0, *NARROW_BYTES_PER_S}

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from ...protocol.access import Access
 from ...protocol.durations import MAX_DURATION_MS
-from ...protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId, id_number
+from ...protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, TaskId, id_number
 from ...protocol.messages.agents import KillTaken, KillTask
 from ...protocol.messages.clients import KillByOperator
 from ...protocol.messages.scheduler import Kill, OperationResult, Refused, SetTimeLimits, Update
@@ -52,7 +52,8 @@ class KillOrder(msgspec.Struct):
     principal: Principal
     since_us: int
     framework_id: FrameworkId = FrameworkId("")
-    """The task's framework, once it is known."""
+    agent_id: AgentId = AgentId("")
+    """The task's framework and agent, once those are known."""
 
 
 class KillOrders:
@@ -191,6 +192,7 @@ class Kills(TermPart):
         if len(allowed) == 1:
             task = allowed[0]
             order.framework_id = task.framework_id
+            order.agent_id = task.agent_id
             task.killed_by = order.principal
             ctx.log("killed_by_order", task=task.task_id, framework=task.framework_id, principal=order.principal)
             self.kill(ctx, task, message.grace_ms)
@@ -237,12 +239,19 @@ class Kills(TermPart):
             task = framework.tasks.get(order.message.task_id) if framework is not None else None
             if not order.framework_id and not late:
                 self._order(ctx, order)
+            elif order.framework_id and task is None and not self._is_connected(order.agent_id):
+                text = f"The host of '{order.message.task_id}' was lost before it confirmed the kill, so the task may "
+                self._answer_order(ctx, order, "unavailable", text + "still run; ask again if that host returns")
             elif order.framework_id and (task is None or task.state in ENDING):
                 self._answer_order(ctx, order)
             elif late:
                 self._answer_order(ctx, order, "unavailable", self._why_late(order, task))
         if self.orders:
             self.timers.arm(ctx, "kill-orders", LOOK_US)
+
+    def _is_connected(self, agent_id: AgentId) -> bool:
+        agent = self.cluster.agents.get(agent_id)
+        return agent is not None and agent.connected
 
     def _why_late(self, order: KillOrder, task: TaskEntry | None) -> str:
         if task is None:

@@ -161,7 +161,7 @@ class Cron(Framework):
                 self.query("frameworks", {"framework_id": run.framework_id}, operation_id=str(run.number))
                 if run.replaced_by:
                     self._tear_down(run)
-            elif not any(other.replaced_by == run.number for other in active):
+            elif not self._awaits_predecessor(run):
                 self._submit(run)
 
         # A millisecond late, so that the time has surely come when the timer fires.
@@ -169,6 +169,10 @@ class Cron(Framework):
         due_in_s = next_run_s - self.now_s + 0.001
         longest_sleep_s = POLL_INTERVAL_S if active else MAX_SLEEP_S
         self.set_timer("poll", min(due_in_s, longest_sleep_s))
+
+    def _awaits_predecessor(self, run: Run) -> bool:
+        """Whether the run cannot have been submitted yet, because the run that it replaces has not ended."""
+        return any(other.replaced_by == run.number for other in self.active())
 
     def _add_due_run(self) -> None:
         """Add a run for the latest scheduled time that has passed, and record the earlier times as missed."""
@@ -366,7 +370,7 @@ class Cron(Framework):
             self.update_info()
         if spec.batch({}) != before.batch({}):
             for run in self.active():
-                run.is_outdated = True
+                run.is_outdated = not self._awaits_predecessor(run)  # such a run gets the new file anyway
                 self._store(run)
         if (spec.schedule, spec.time_zone) != (before.schedule, before.time_zone):
             self._advance_cursor()  # the past times of a new schedule were not missed

@@ -254,6 +254,17 @@ class EnterTask(Step, frozen=True):
     hangs_up: bool = True
 
 
+class RotateSecret(Step, frozen=True):
+    """An operator sets a new secret, replaces its value, and removes the secret.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        role: The secret's role.
+    """
+
+    role: str
+
+
 class InviteGuest(Step, frozen=True):
     """An operator invites a new user, who joins and gets an HTTP secret.
 
@@ -637,7 +648,7 @@ class Intrude(Step, frozen=True):
 
 
 OfUsers = RunJob | OrderJob | CancelJob | CrashTask | SetLoad
-OfVisitors = LookAround | ShowJob | TryFile | EnterTask | InviteGuest
+OfVisitors = LookAround | ShowJob | TryFile | EnterTask | RotateSecret | InviteGuest
 OfPools = ApplyPool | RemovePool | SetWeather | EndHost
 OfHosts = (
     AddAgent

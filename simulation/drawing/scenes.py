@@ -43,7 +43,7 @@ def draw_scene(seed: int) -> Trial:
     dice.theme = THEME
     dice.features = {name for name in job_files.FEATURES if rng.random() < RARER_FEATURES.get(name, 0.5)}
     dice.features.add("services")
-    shape = replace(days.draw_shape(dice), masters=1, history=rng.random() < 0.4)
+    shape = replace(days.draw_shape(dice), masters=1, reads_gpus=True, history=rng.random() < 0.4)
     shape = replace(days.draw_retention(rng, shape), event_write_delay_ms=rng.choice((0, 1_000)))
 
     jobs = _draw_jobs(dice)
@@ -132,6 +132,8 @@ def _draw_visits(dice: Dice, jobs: list[RunJob], events_us: list[int]) -> Iterat
 
     for user in ("", "ann", rng.choice(("", "al", "bo"))):
         yield workload.LookAround(after_an_event_us(), user)
+    if dice.aside.random() < 0.2:
+        yield workload.RotateSecret(dice.aside.choice(events_us), "a")
     if rng.random() < 0.3:
         yield workload.InviteGuest(after_an_event_us(), valid_ms=rng.choice((0, 60_000)))
 

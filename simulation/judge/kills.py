@@ -127,6 +127,8 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
 
     if (is_replaced or _has_started_after_replacement(facts, process)) and facts.may_be_given_up(process, time_s):
         return Exemption.REPLACED
+    if process.ended_by is EndedBy.SCHEDULER and _may_have_spoilt_replacement(facts, process):
+        return Exemption.REPLACED
     if process.ended_by is EndedBy.AGENT and _may_be_removed(facts, process):
         return Exemption.HOST_WAS_REMOVED
     return None
@@ -148,6 +150,17 @@ def _has_started_after_replacement(facts: Facts, process: Process) -> bool:
     stalls = facts.troubles(process.host, process.start_s - IN_FLIGHT_S, process.start_s, TroubleKind.AWAY)
     others = [other for other in facts.attempts[facts.instance_of[process]] if other.host != process.host]
     return any(stall.start_s < other.start_s <= process.start_s for stall in stalls for other in others)
+
+
+def _may_have_spoilt_replacement(facts: Facts, process: Process) -> bool:
+    """Whether another host spoilt a launch while the process was given up. The ledger has no line for that launch."""
+    for trouble in facts.record.troubles:
+        time_s = trouble.start_s
+        is_spoilt_launch = trouble.kind is TroubleKind.LAUNCH and trouble.end_s == time_s
+        is_meanwhile = trouble.host != process.host and process.start_s < time_s <= process.signalled_s
+        if is_spoilt_launch and is_meanwhile and facts.may_be_given_up(process, time_s):
+            return True
+    return False
 
 
 def _may_be_removed(facts: Facts, process: Process) -> bool:

@@ -10,9 +10,11 @@ import msgspec
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
+from ...protocol.messages.health import GpuReading, GpusMeasured
 from ...protocol.messages.scheduler import EXPIRED
 from ...raft.node_settings import NodeSettings
 from ..build import cluster
+from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
 from ..cluster.workload import AnyStep
 from ..world.faults import (
@@ -95,6 +97,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The time from the launch of a pool's host until its agent starts."""
     gc_delay_ms: int = 0
     """If not 0, agents keep sandboxes only for this long, and agents and masters remember only a few ended tasks."""
+    reads_gpus: bool = False
+    """Whether the agents of `machines` count and measure their GPUs, as they do with a driver."""
     link_bytes_per_s: int = 0
     """The rate of the network between any two hosts; 0: no limit."""
 
@@ -129,6 +133,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         )
         sim.tolerates_unfit_jobs = True  # they are drawn on purpose
         sim.cloud.weather.boot_s = self.boot_s
+        if self.reads_gpus:
+            sim.when_agent_added.append(_install_gpu_driver)
         for machine in self.machines:
             settings = {"isolation": machine.isolation, **HEALTH_CHECK_SETTINGS}
             of_gpus = GPUS_BY_RACK.get(machine.rack, {}) if "gpus" in machine.resources else {}
@@ -145,6 +151,15 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """The names of its masters and agents."""
         masters = ["master"] if self.masters == 1 else [f"master{number}" for number in range(self.masters)]
         return masters + [f"agent{number}" for number in range(self.agents + len(self.machines))]
+
+
+def _install_gpu_driver(agent: SimAgent) -> None:
+    """Let the agent find the cards that its attributes describe. No simulated task computes on a card."""
+    attributes = {attribute.name: attribute.value for attribute in agent.settings.attributes}
+    if "gpu" in attributes:
+        card = GpuReading(f"NVIDIA {attributes['gpu']}", int(attributes["gpu_mem"]) << 20, used_bytes=0, busy_percent=0)
+        agent.health.gpus = agent.settings.resources.scalar("gpus") // 1_000
+        agent.health.readings = GpusMeasured({str(number): card for number in range(agent.health.gpus)})
 
 
 class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -1,12 +1,21 @@
-"""Visits that need a right: sessions in a task, and the life of a guest's key."""
+"""Visits that need a right: sessions in a task, and the lives of a guest's key and of a secret."""
 
 from __future__ import annotations
 
 import hashlib
 
-from ....protocol.ids import Address, ContainerId, FrameworkId, Principal
+from ....protocol.ids import Address, ContainerId, FrameworkId, Principal, Role
 from ....protocol.keys import key_id
-from ....protocol.messages.access import Invite, Join, RevokeKeys, SetHttpSecret, SignIn
+from ....protocol.messages.access import (
+    Invite,
+    Join,
+    PutSecret,
+    RemoveSecret,
+    RevokeKeys,
+    SecretValue,
+    SetHttpSecret,
+    SignIn,
+)
 from ....protocol.messages.base import Message
 from ....protocol.messages.exec_sessions import (
     AttachContainer,
@@ -93,6 +102,18 @@ async def invite_guest(operator: Terminal, step: workload.InviteGuest) -> None:
         await _order(operator, RevokeKeys(operator.new_id(), guest))
         left = await operator.query("keys", {"name": guest})
         expect(not left, f"{guest} was revoked, and still has {left}")
+
+
+async def use_secret(terminal: Terminal, role: Role) -> None:
+    """A secret must be listed from when it is set until it is removed."""
+    name = f"secret-of-{terminal.new_id()}"
+    for value in (b"the first value", b"the second value"):
+        await _order(terminal, PutSecret(terminal.new_id(), role, SecretValue(name, value)))
+        rows = await terminal.query("secrets", {"name": name})
+        expect(len(rows) == 1, f"the secret {name} was set, and is listed as {rows}")
+
+    await _order(terminal, RemoveSecret(terminal.new_id(), role, name))
+    expect(not await terminal.query("secrets", {"name": name}), f"the secret {name} was removed, and is still listed")
 
 
 async def _order(terminal: Terminal, order: Message) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ....protocol.environment import TASK_ID
-from ....protocol.messages.watching import MeasureTerm, TermMeasured
+from ....protocol.messages.watching import Changes, MeasureTerm, TermMeasured, Watch
 from ..stage import Stage
 from .terminal import OPERATOR, Terminal, expect
 
@@ -29,6 +29,8 @@ async def look_around(terminal: Terminal) -> None:
     if terminal.user == OPERATOR:
         await terminal.query("teams")
         await terminal.get(TermMeasured, MeasureTerm(terminal.new_id()))
+    else:
+        await terminal.get(Changes, Watch(terminal.new_id(), as_client=True))  # as `mesos-actor page` does
 
     for job in await terminal.query("frameworks"):
         await terminal.query("why", {"framework_id": job["framework_id"]})

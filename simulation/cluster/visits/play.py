@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from ....protocol.ids import Role
 from .. import workload
 from ..play_jobs import Jobs
 from ..stage import Stage
-from .access import enter_task, invite_guest
+from .access import enter_task, invite_guest, use_secret
 from .jobs import show_job, try_file
 from .listings import look_around
 from .terminal import OPERATOR, Terminal, resume
@@ -18,6 +19,8 @@ def start_visit(sim: Stage, jobs: Jobs, step: workload.OfVisitors) -> None:
             resume(look_around(Terminal(sim, step.user or OPERATOR)))
         case workload.TryFile():
             resume(try_file(Terminal(sim, step.user or OPERATOR), step.file))
+        case workload.RotateSecret():
+            resume(use_secret(Terminal(sim, OPERATOR), Role(step.role)))
         case workload.InviteGuest():
             resume(invite_guest(Terminal(sim, OPERATOR), step))
         case workload.ShowJob() | workload.EnterTask():

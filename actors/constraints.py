@@ -25,7 +25,7 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 
 import msgspec
@@ -193,6 +193,18 @@ class Constraint(msgspec.Struct, frozen=True):
 def is_one_per_agent(constraint: Constraint) -> bool:
     """Whether it is `hostname:UNIQUE` or `agent:UNIQUE`."""
     return constraint.operator is Operator.UNIQUE and constraint.name in ("hostname", "agent")
+
+
+def check_move_target(service: str, constraints: Iterable[str], site: Site, peers: Sequence[Site]) -> None:
+    """Raise InvalidInput unless a copy of the service may move to `site`, while its other copies stay at `peers`."""
+    for constraint in map(parse_constraint, constraints):
+        neighbours = sum(peer.get(constraint.name) == site.get(constraint.name) for peer in peers)
+        is_distance = constraint.operator in (Operator.UNIQUE, Operator.MAX_PER)
+        if not constraint.holds_at(site) or (is_distance and neighbours >= int(constraint.value or 1)):
+            raise InvalidInput(
+                f"{service} may not run on {site['hostname']}, because of its constraint {constraint}; choose another "
+                "host, or change the service first"
+            )
 
 
 def with_constraints(demands: Iterable[tuple[Demand, Iterable[Constraint]]]) -> list[Demand]:

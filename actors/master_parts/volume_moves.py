@@ -29,6 +29,7 @@ from ..leader_state.term_tables import TermPart, TermTables
 from ..reservations import plans
 from ..reservations.ledger import MAX_MOVES, Ledger
 from .kills import Kills
+from .move_constraints import check_constraints
 from .move_rooms import check_room, has_rooms, rooms_of, rooms_without_tasks
 from .resource_operations import ResourceOperations, order_error
 
@@ -152,6 +153,7 @@ class VolumeMoves(TermPart):
         move = VolumeMove(move_id, volume.role, volume_ids, source.agent_id, target.agent_id, "receiving", rooms)
         try:
             plan = self._plan_creation(target, volumes)
+            check_constraints(self.cluster, target, volume, tasks)
             check_room(self.cluster, target, volume.role, tasks, needs)
             self.operations.set_moves(ctx, target, [*target.moves, move], plan)
         except InvalidInput as error:

@@ -360,6 +360,8 @@ class Progress(Value, frozen=True):
     """Whether a service's pending copies are all added ones, or successors of copies that still run."""
     restarts: int = 0
     """How often a service's copies have crashed in the last day."""
+    constraints: Few[Id[str]] = ()
+    """Of a service that uses volumes: what a host must meet if these volumes are to move there."""
 
     def counts(self) -> ProgressCounts:
         """Return the numbers that a job's row has."""

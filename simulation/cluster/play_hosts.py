@@ -193,6 +193,7 @@ class Hosts:
                 agent.probes = passes_by_default
 
         agent.probes = probes
+        self._sim.world.kernel.trace.happened("fault", agent.name, detail=f"the probes of {agent.name} fail")
         self._sim.world.schedule.after(step.lasts_us, recover)
 
     def _fall_sick(self, step: workload.FallSick) -> None:

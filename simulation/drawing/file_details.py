@@ -52,8 +52,6 @@ def add_details(rng: random.Random, file: File) -> None:
         for keys in OF_ANY_TASK:
             if rng.random() < DETAIL_CHANCE and shape.keys().isdisjoint(keys):
                 shape.update(copy.deepcopy(keys))
-        for helper in (*shape.get("sidecar", ()), *shape.get("init", ())):
-            helper["mem"] = 32  # a member of a team may not ask for less
         if "each" in shape:
             _use_items(rng, shape)
         if "stdout" in shape:

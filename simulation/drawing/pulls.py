@@ -25,9 +25,7 @@ DEADLINE = "30s"
 def with_drawn_pulls(trial: Trial) -> Trial:
     """Return the trial, for some seeds followed by jobs whose images come slowly, late or never."""
     rng = random.Random(f"pulls {trial.seed}")
-    # A pull uses up the `lifetime` of a pool's host, which the judge cannot tell from the ledger.
-    has_lifetime = any(isinstance(step, workload.ApplyPool) and "lifetime" in step.file for step in trial.work)
-    if rng.random() >= PULL_SHARE or has_lifetime:
+    if rng.random() >= PULL_SHARE:
         return trial
 
     outage_s = rng.choice((20, 20, 60, 60, LONG_OUTAGE_S))

@@ -59,7 +59,6 @@ def draw_scene(seed: int) -> Trial:
         steps.append(workload.SetTimeLimit(SECOND_US, "b", default_ms=100_000, max_ms=dice.one_of(0, 200_000)))
     if rng.random() < TEAM_SHARE:
         shape = _with_large_disks(shape)
-        _drop_waits_for_other_teams(jobs)
         steps += (workload.FormTeam(0, role, members) for role, members in TEAMS.items())
     steps += (workload.SetSecret(0, role, file_details.SECRET) for role in TEAMS)
     steps.append(workload.AskStatus((LENGTH_S - 5) * SECOND_US))
@@ -82,14 +81,6 @@ def _with_large_disks(shape: Shape) -> Shape:
     return replace(shape, machines=tuple(machines))
 
 
-def _drop_waits_for_other_teams(jobs: list[RunJob]) -> None:
-    """`submit` refuses a batch that waits for a job which its user cannot see."""
-    roles = {job.file["name"]: job.file["role"] for job in jobs}
-    for job in jobs:
-        if any(roles[text.partition(":")[0]] != job.file["role"] for text in job.file.get("after", ())):
-            del job.file["after"]
-
-
 def _draw_jobs(dice: Dice) -> list[RunJob]:
     jobs = [*days.draw_endless_jobs(dice, SUBMISSIONS_S), *days.draw_batches(dice, SUBMISSIONS_S)]
     for job in jobs:
@@ -100,9 +91,8 @@ def _draw_jobs(dice: Dice) -> list[RunJob]:
 
 
 def _draw_moves(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
-    """The command `volume move` checks a service's constraints itself, and the step does not."""
     for job in jobs:
-        if "volume" in job.file and "constraints" not in job.file and dice.rng.random() < 0.5:
+        if "volume" in job.file and dice.rng.random() < 0.5:
             yield workload.MoveVolume(draw_time_us(dice, *MISHAPS_S), f"{job.file['name']}.data.0")
 
 

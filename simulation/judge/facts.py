@@ -154,9 +154,15 @@ class Facts:
         if "pool" not in host.attributes or host.ends_s == NEVER or not isinstance(self.shape_of(process), Group):
             return False
         fifth_s = (host.ends_s - host.since_s) / 5
-        is_from_start = process.start_s <= host.since_s + min(FRESH_S, fifth_s) + IN_FLIGHT_S
+        is_from_start = self._launched_s(process) <= host.since_s + min(FRESH_S, fifth_s) + IN_FLIGHT_S
         is_to_end = host.ends_s - min(NOTICE_S, fifth_s) - IN_FLIGHT_S <= process.works_until_s < NEVER
         return is_from_start and is_to_end and not process.has_succeeded
+
+    def _launched_s(self, process: Process) -> float:
+        """When the task has reached its host, which may then have pulled its image."""
+        task = (process.job_id, process.task_id)
+        waits = (wait for wait in self.record.image_waits if (wait.job_id, wait.task_id) == task)
+        return min((wait.start_s for wait in waits), default=process.start_s)
 
     def has_failed_helper(self, process: Process, time_s: float) -> bool:
         """Whether a sidecar or init step of the process has ended badly, or was killed, before the process was."""

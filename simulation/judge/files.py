@@ -134,6 +134,12 @@ class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
         return {name for text in self.env.values() for name in _SERVICE_NAME.findall(text)}
 
     @property
+    def has_tiny_helper(self) -> bool:
+        """Whether a sidecar or init step asks for less than the 32 MiB that a team's member must ask for."""
+        sizes = (helper["mem"] for helper in (*self.sidecar, *self.init) if "mem" in helper)
+        return any(milli_of("mem", size, sized=True) < 32_000 for size in sizes)
+
+    @property
     def has_doubtful_check(self) -> bool:
         """Whether its health check runs a command that may fail on a healthy host."""
         check = self.health_check or {}

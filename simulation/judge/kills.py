@@ -16,6 +16,8 @@ from .waiting import may_be_planned_on
 
 GPU_PATIENCE_S = 60
 ADDRESS_PATIENCE_S = 30
+REFUSAL_PAUSE_S = 3_500
+"""Users are promised an hour, by a clock that may run fast."""
 MAX_CHECKED = 200
 """Kills of one job whose cause is looked for. The search for one cause may read the whole ledger."""
 UPDATING = ("restart", "rollback", "retry", "promote", "resume")
@@ -129,6 +131,8 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
         return Exemption.REPLACED
     if process.ended_by is EndedBy.SCHEDULER and _may_have_spoilt_replacement(facts, process):
         return Exemption.REPLACED
+    if process.ended_by is EndedBy.SCHEDULER and _yields_to_returned_copy(facts, process):
+        return Exemption.COPY_HAS_RETURNED
     if process.ended_by is EndedBy.AGENT and _may_be_removed(facts, process):
         return Exemption.HOST_WAS_REMOVED
     return None
@@ -154,6 +158,9 @@ def _has_started_after_replacement(facts: Facts, process: Process) -> bool:
 
 def _may_have_spoilt_replacement(facts: Facts, process: Process) -> bool:
     """Whether another host spoilt a launch while the process was given up. The ledger has no line for that launch."""
+    if not facts.instance_of[process].group:
+        return False  # a service takes its copy back
+
     for trouble in facts.record.troubles:
         time_s = trouble.start_s
         is_spoilt_launch = trouble.kind is TroubleKind.LAUNCH and trouble.end_s == time_s
@@ -161,6 +168,16 @@ def _may_have_spoilt_replacement(facts: Facts, process: Process) -> bool:
         if is_spoilt_launch and is_meanwhile and facts.may_be_given_up(process, time_s):
             return True
     return False
+
+
+def _yields_to_returned_copy(facts: Facts, process: Process) -> bool:
+    """Whether a copy was killed before its start could be known, while the copy that it was to replace works on."""
+    instance = facts.instance_of[process]
+    time_s = min(process.ordered_s, process.signalled_s)
+    if instance.group or time_s - process.start_s > IN_FLIGHT_S + facts.away_s(process.host, process.start_s, time_s):
+        return False
+    earlier = (other for other in facts.attempts[instance] if other.start_s < process.start_s)
+    return any(other.works_at(time_s) and facts.may_be_given_up(other, process.start_s) for other in earlier)
 
 
 def _may_be_removed(facts: Facts, process: Process) -> bool:
@@ -502,7 +519,23 @@ def _excuse_for_no_start(facts: Facts, request: Request, time_s: float) -> Exemp
         copies = (copy for job, _ in facts.services if job.name == name for copy in facts.of_job[job])
         if not any(copy.start_s <= time_s + ADDRESS_PATIENCE_S and copy.works_until_s > time_s for copy in copies):
             return Exemption.AWAITS_ADDRESS
-    return None
+    return Exemption.LAUNCH_IS_REFUSED if _is_first_refusal(facts, request, time_s) else None
+
+
+def _is_first_refusal(facts: Facts, request: Request, time_s: float) -> bool:
+    """Whether a team's member may not launch the task, and no earlier preemption must have taught that to its job."""
+    if not (facts.record.has_teams and request.shape.has_tiny_helper):
+        return False
+
+    for victim in facts.record.processes:
+        owner = facts.job_of(victim)
+        is_recent = time_s - REFUSAL_PAUSE_S < victim.end_s < time_s - IN_FLIGHT_S
+        if owner is None or victim.ended_by is not EndedBy.PREEMPTION or not is_recent:
+            continue
+        is_remembered = facts.is_calm(victim.end_s, time_s) and not _has_orders(facts, victim.end_s, time_s)
+        if is_remembered and {claim.job for claim, _ in _claimants(facts, owner, victim)} == {request.job}:
+            return False
+    return True
 
 
 def _has_orders(facts: Facts, from_s: float, to_s: float) -> bool:

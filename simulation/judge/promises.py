@@ -110,6 +110,7 @@ class Exemption(enum.Enum):
     ADDRESS_HAS_MOVED = "work/configuration.md", "a service restarts copy by copy"
     SCALED_DOWN = "work/services.md", "Scaling down stops unready copies first"
     REPLACED = "operate/recovery.md", "A task is stopped at its host's return only if its replacement was launched"
+    COPY_HAS_RETURNED = "operate/recovery.md", "A replacement that is just starting is then stopped"
     DISTANCE_IS_TAKEN = "operate/recovery.md", "or if it is a service's copy that would now break a constraint"
     FOR_GUARANTEE = "operate/quotas.md", "The waiting task is within its role's guarantee but fits nowhere."
     FOR_PRIORITY = "operate/quotas.md", "The victim has a lower priority in the same role"
@@ -129,6 +130,7 @@ class Exemption(enum.Enum):
     # Why a preemption may turn out to be of no use.
     FOUND_OTHER_ROOM = "operate/quotas.md", "The waiting job may find other room while the victims stop."
     PLAN_HAS_MOVED = "operate/quotas.md", "the planned start may move to other hosts"
+    LAUNCH_IS_REFUSED = "operate/quotas.md", "The leader sees a task only at its launch, and may then refuse the task"
     AWAITS_ADDRESS = "work/configuration.md", "A task waits 30 s for the services that the variables name"
 
     # Why finished work may run again.

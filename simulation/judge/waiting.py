@@ -286,7 +286,9 @@ def _is_starting(facts: Facts, rental: Rental, time_s: float) -> bool:
 def _host_of_pool(template: Host | None, name: str, amounts: Counter[str], ends_s: float) -> Host:
     assert template is not None
     attributes = {**template.attributes, "hostname": name}
-    return Host(name=name, amounts=amounts, ports=template.ports, attributes=attributes, ends_s=ends_s)
+    return Host(
+        name=name, amounts=amounts, ports=template.ports, attributes=attributes, ends_s=ends_s, is_ephemeral=True
+    )
 
 
 # -- what `status` says -----------------------------------------------------------------------------------------------

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from ....actors.constraints import Operator, Site, parse_constraint
+from ....actors.constraints import Site, check_move_target
 from ....features.job_client.shell import jobs
 from ....features.jobs.specs.services import ServiceSpec
 from ....protocol.errors import InvalidInput
@@ -58,7 +58,8 @@ def _shape_of(service: Row) -> Resources:
 
 
 def _check_constraints(cluster: Connection, services: Sequence[Row], volume: Row, target: HostRow) -> None:
-    """Raises InvalidInput if one of the services may not run on the target."""
+    """Raises InvalidInput if one of the services may not run on the target. The leader checks that too, but does not
+    count the copies that are down, and a leader of 0.4.0 checks nothing."""
     site = _site_of(target)
     sites = {host["agent_id"]: _site_of(host) for host in cluster.query("agents")}
     task_ids = {user["task_id"] for user in volume["used_by"]}
@@ -68,12 +69,10 @@ def _check_constraints(cluster: Connection, services: Sequence[Row], volume: Row
         staying = [copy for copy in service["copies"] if copy["task_id"] not in task_ids]
         staying = [copy for copy in staying if (service["name"], str(copy["index"])) != (owner, index)]
         peers = [sites.get(copy["agent_id"] or copy["volume_agent_id"], {}) for copy in staying]
-        for constraint in map(parse_constraint, service["spec"].get("constraints", ())):
-            neighbours = sum(peer.get(constraint.name) == site.get(constraint.name) for peer in peers)
-            is_distance = constraint.operator in (Operator.UNIQUE, Operator.MAX_PER)
-            if not constraint.holds_at(site) or (is_distance and neighbours >= int(constraint.value or 1)):
-                text = f"{service['name']} may not run on {target['hostname']}, because of its constraint {constraint}"
-                raise InvalidInput(printable(f"{text}; choose another host, or change the service first"))
+        try:
+            check_move_target(service["name"], service["spec"].get("constraints", ()), site, peers)
+        except InvalidInput as error:
+            raise InvalidInput(printable(str(error))) from None
 
 
 class _Progress:

@@ -43,6 +43,8 @@ FAILURE = "failure"
 """Record key of the first failure, which becomes the batch's outcome."""
 PART_FINISHED = "failed: this rerun has finished its instances, but has left others of the job unfinished"
 """Later attempts know this outcome by its text."""
+UNSEEN = "not known to the cluster, or not visible to you"
+"""Stands for the outcome of such a job. It meets no condition, because the job may have succeeded, or may still run."""
 STOPPED = "stopped"
 """Key prefix of the records that say why a group was given up with instances left. The instances' records cannot tell
 that, since a task may succeed while it is being killed."""
@@ -313,6 +315,11 @@ class BatchOrder:
 
     def must_wait(self) -> bool:
         """Whether other batches block this one. If they block it permanently, the batch ends."""
+        for name, _ in self.others:
+            if self.ends.get(name) == UNSEEN:
+                self.abandon(f"{FAILED}: it was to run after job {id_number(name)}, which is {UNSEEN}")
+                return True
+
         results = {name: "" for name, _ in self.others}
         for name, outcome in self.ends.items():
             results[name] = state_of_outcome(outcome)
@@ -327,8 +334,8 @@ class BatchOrder:
 
     def is_met(self, other: Dependency) -> bool:
         """Whether another batch is known to have ended with the required outcome."""
-        outcome = self.ends.get(other.name)
-        return outcome is not None and verdict((other,), {other.name: state_of_outcome(outcome)}) == FINISHED
+        outcome = self.ends.get(other.name, UNSEEN)
+        return outcome != UNSEEN and verdict((other,), {other.name: state_of_outcome(outcome)}) == FINISHED
 
     # -- `same-index` dependencies ----------------------------------------------------------------------------------
 

@@ -27,6 +27,7 @@ from . import mounts
 from .attempts import AttemptEnd
 from .engine import Engine
 from .group import Group
+from .order import UNSEEN
 from .records import CHANGES
 from .state import NewerAttempt
 
@@ -294,7 +295,7 @@ class Batch(Engine):
         if other not in self.state.awaited():
             return
 
-        outcome = "not known to the cluster"
+        outcome = UNSEEN
         if result.rows:
             row: JobRow = json.loads(result.rows[0])
             if not is_over(row):

@@ -8,7 +8,7 @@ for offers may go ahead, since it promises nothing. So the end of a task and the
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import Protocol, runtime_checkable
 
 import msgspec
@@ -115,16 +115,18 @@ def _service_progress(service: Service, now_us: int) -> Progress:
     stranded = state.stranded()
     if stranded:
         faults.append(Fault("stranded", len(stranded), stranded[0].task_id))
-    if pending:
+    refused = service.refused_versions.paused(now_us)
+    is_refused = any(copy.failures and not copy.task_id and copy.version in refused for copy in state.watched())
+    if pending and not is_refused:  # more room would not help it
         faults.append(Fault("unplaced", sum(group.count for group in pending)))
-    faults += _copy_faults(state, now_us)
+    faults += _copy_faults(state, refused, now_us)
     if service.autoscaler.error:
         faults.append(Fault("not-scaling", text=_cut(service.autoscaler.error)))
 
+    # The leader parses these, so none may be cut.
+    constraints = tuple(text for text in map(str, state.wanted.constraints) if len(text) <= MAX_ID_CHARS)
     per_host = None
     if state.spec.every_host and not state.removing:
-        # The leader parses these, so none may be cut.
-        constraints = tuple(text for text in map(str, state.wanted.constraints) if len(text) <= MAX_ID_CHARS)
         per_host = Pending("", 1, state.wanted.resources, constraints)
 
     return Progress(
@@ -140,10 +142,11 @@ def _service_progress(service: Service, now_us: int) -> Progress:
         scaling=service.autoscaler.report(),
         per_host=per_host,
         restarts=state.crashes.count_last_day(now_us),
+        constraints=constraints if state.spec.uses_volumes else (),
     )
 
 
-def _copy_faults(state: ServiceState, now_us: int) -> Iterator[Fault]:
+def _copy_faults(state: ServiceState, refused: Container[int], now_us: int) -> Iterator[Fault]:
     slots = state.watched()
     given_up = [copy for copy in slots if copy.given_up]
     if given_up:
@@ -151,6 +154,7 @@ def _copy_faults(state: ServiceState, now_us: int) -> Iterator[Fault]:
 
     down = [copy for copy in slots if not copy.given_up and not state.is_healthy(copy.running_since_us, now_us)]
     failing = [copy for copy in down if state.failures(copy, now_us) >= MIN_REPEATED_FAILURES]
+    failing = failing or [copy for copy in down if copy.failures and copy.version in refused]
     if failing:
         text = ""
         if any(copy.room is not None and copy.room.is_given_up for copy in failing):

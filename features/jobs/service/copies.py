@@ -127,7 +127,7 @@ class Copy(msgspec.Struct, array_like=True):
     """The scalars of its last task."""
     is_host_ephemeral: bool = False
     away: Copy | None = None
-    """The last task of an empty slot, if that task's host is unreachable. The host may return with it (returns.py)."""
+    """The slot's task on an unreachable host, until another has started. The host may return with it (returns.py)."""
     used_volumes: tuple[str, ...] = ()
     """The ids of the slot's own volumes that may hold data."""
     lost_volumes: tuple[str, ...] = ()
@@ -500,7 +500,6 @@ class ServiceCopies:
         copy.running_since_us = 0
         copy.is_stale = False
         copy.unready_parts = version.parts
-        copy.away = None
         self._persist(copy)
         return task
 

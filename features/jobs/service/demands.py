@@ -8,7 +8,7 @@ these rights only for its minimum, since its further copies take what room there
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import islice
 
 from msgspec.structs import replace
@@ -94,8 +94,11 @@ class ServiceDemands:
             if rest:
                 yield KeptRoom(holder.agent_id, rest)
 
-    def demands(self, groups: Sequence[Missing]) -> list[tuple[Demand, Sequence[Constraint]]]:
-        """Return the demands for these copies with their constraints, the replacements first."""
+    def demands(
+        self, groups: Sequence[Missing], refused: Container[int] = ()
+    ) -> list[tuple[Demand, Sequence[Constraint]]]:
+        """Return the demands for these copies with their constraints, the replacements first. The other copies of
+        `refused` versions ask only for room that is free."""
         found: list[tuple[Demand, Sequence[Constraint]]] = []
         for group in groups:
             replacing = [copy for copy in group.copies if self._is_replacement(copy)]
@@ -103,7 +106,9 @@ class ServiceDemands:
             if replacing:
                 found += self._demands_of(group.version, replacing, is_replacement=True)
             if added:
-                found += self._demands_of(group.version, added, is_replacement=False)
+                for demand, constraints in self._demands_of(group.version, added, is_replacement=False):
+                    spare = demand.count if group.version.number in refused else demand.spare
+                    found.append((replace(demand, spare=spare), constraints))
         return sorted(found, key=lambda pair: not pair[0].is_replacement)
 
     def _is_replacement(self, copy: Copy) -> bool:

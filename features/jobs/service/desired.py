@@ -378,10 +378,10 @@ class DesiredService(ServiceCopies):
         """Like `restart`, but if the minimum forbids it, the restart stops at its deadline and says so."""
         self.trial = replace(self.trial, most_healthy=0, ready_before=self.ready, is_rollback=False, excused=())
         for copy in self.copies.values():
-            holder = copy if copy.task_id else copy.away
-            if holder is not None:
-                holder.is_stale = True
-                self._persist(copy)
+            for holder in (copy, copy.away):
+                if holder is not None and holder.task_id:
+                    holder.is_stale = True
+                    self._persist(copy)
         self.retry()
 
     def pause(self, is_paused: bool) -> None:

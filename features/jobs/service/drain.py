@@ -101,6 +101,7 @@ class MovableService(ServiceState):
         elif predecessor.agent_id not in self.draining and not copy.task_id:
             self._forget_predecessor(predecessor)
             move_task(predecessor, copy)
+            copy.away = None
             self.by_task[copy.task_id] = copy
             self._persist(copy)
 

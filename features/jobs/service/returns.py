@@ -1,7 +1,7 @@
 """Takes back the copies with which an unreachable host returns. Pure.
 
 When a host becomes unreachable, its copies leave their slots, and the slots ask for room elsewhere. But each slot keeps
-its last task as `away` until another is launched. If the host returns before that, the task is the slot's own again.
+its last task as `away` until another has started. If the host returns before that, the task is the slot's own again.
 """
 
 from __future__ import annotations
@@ -56,6 +56,15 @@ class ReturningService(MovableService):
             return copy
         return None
 
+    def apply_status(self, status: Status, now_us: int) -> bool:
+        """Also give up the task that is away from a slot whose new task has started."""
+        copy = self.by_task.get(status.task_id)
+        has_started = status.state is TaskState.RUNNING
+        if has_started and copy is not None and copy.task_id == status.task_id and copy.away is not None:
+            copy.away = None
+            self._persist(copy)
+        return super().apply_status(status, now_us)
+
     def apply_return(self, copy: Copy, status: Status, is_welcome: bool) -> None:
         """Process the news of a task that is away from this slot, before `apply_status`.
 
@@ -69,6 +78,8 @@ class ReturningService(MovableService):
 
         is_wanted = is_alive and is_welcome and not self.removing
         if copy.away is not None and copy.away.task_id == task_id:
+            if copy.task_id and (status.state is not TaskState.RUNNING or status.healthy is False):
+                is_wanted = False  # the replacement that is on its way promises more
             self._return_copy(copy, copy.away, is_wanted)
         elif copy.successor is not None and copy.successor.away is not None:
             self._return_successor(copy, copy.successor, copy.successor.away, is_wanted)
@@ -80,6 +91,9 @@ class ReturningService(MovableService):
         if not is_wanted or is_emptied or not (copy.index in self.members or self.spec.every_host):
             return
 
+        if copy.task_id:
+            self._remove_and_kill(copy.task_id, copy.agent_id)
+            copy.ending = False
         self.lost.pop(away.task_id, None)
         move_task(away, copy)
         copy.failures = away.failures

@@ -42,6 +42,7 @@ from .image_pulls import POLL_US, PULL, ImagePulls
 from .mounts import QUERY, ServiceMounts
 from .plan import CopyCounts, ServicePlan, SpreadWait
 from .probe_task import ProbeTask
+from .refusals import RefusedVersions
 from .returns import ReturningService
 from .state import Missing
 from .version import Version
@@ -88,6 +89,7 @@ class Service(Framework):
         self.wake_us = 0
         #: Why the latest task could not be started; empty after any other update.
         self.refusal = ""
+        self.refused_versions = RefusedVersions()
         self.host_ports = HostPorts()
         self.hosts = MatchingHosts()
         self.spread_wait = SpreadWait()
@@ -339,6 +341,7 @@ class Service(Framework):
             self._apply_return(awaiting, status)
         if status.state is TaskState.RUNNING and self.state.spec.volumes:
             self.volumes.note_running(status.task_id)
+        self._note_refusal(status)
         known = self.state.apply_status(status, self._now_us())
         self._persist_changes()
         if known and not is_sidecar(status.task_id):
@@ -354,6 +357,13 @@ class Service(Framework):
         is_urgent = is_urgent or awaiting is not None
         delay_us = TOGETHER_US if is_urgent else self.state.healthy_us
         self._wake_by(self._now_us() + delay_us)
+
+    def _note_refusal(self, status: Status) -> None:
+        copy = self.state.by_task.get(status.task_id)
+        if copy is not None and copy.task_id == status.task_id:
+            self.refused_versions.note(copy.version, status, copy.failures, self._now_us())
+        elif copy is not None:
+            self.refused_versions.note(self.state.version, status, self.state.trial.failures, self._now_us())
 
     def _apply_return(self, copy: Copy, status: Status) -> None:
         """Take back a copy that was away, unless another copy has been put where this one breaks a distance."""
@@ -415,6 +425,7 @@ class Service(Framework):
                 self.declared = None  # declined offers may be useful now
                 self.hosts = MatchingHosts()
                 self.host_ports = HostPorts()  # and the operator may have freed a port
+                self.refused_versions = RefusedVersions()  # or granted a right
                 return None
 
     def _change(self, request: dict[str, Any]) -> None:
@@ -571,6 +582,8 @@ class Service(Framework):
         wake_us = self.state.next_wake_us(now_us)
         if wake_us:
             self._wake_by(wake_us)
+        for until_us in self.refused_versions.paused(now_us).values():
+            self._wake_by(until_us)
 
         # A copy that waits for its mounts needs no offer, but its own volume may be moved to them.
         if self.state.spec.volumes and (needs_offers or self.mount_problem()):
@@ -595,7 +608,7 @@ class Service(Framework):
             summary.append((probe.number, 0))
 
         wishes = ServiceDemands(self.state, self.volumes.homes, self.mounts.homes)
-        pairs = wishes.demands(groups)
+        pairs = wishes.demands(groups, self.refused_versions.paused(now_us))
         if probe is not None:
             pairs.append((Demand(Role(self.spec.role), probe.resources, 1), probe.constraints))
         demands = with_constraints(pairs)

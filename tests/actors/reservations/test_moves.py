@@ -62,6 +62,18 @@ def test_all_volumes_of_a_copy_leave_a_draining_host_and_give_its_disk_back() ->
     assert old.actor.resources.total == old.settings.resources
 
 
+@pytest.mark.parametrize(("constraint", "instances"), [("rack==a", 1), ("hostname:UNIQUE", 2)])
+def test_the_leader_refuses_a_move_against_a_constraint(constraint: str, instances: int) -> None:
+    sim = database(constraints=[constraint], instances=instances)
+
+    assert f"because of its constraint {constraint}" in move(sim).text
+    assert layout(sim, 5)[0] == HERE
+
+
+def test_a_copy_that_moves_is_not_its_own_neighbour() -> None:
+    assert move(database(constraints=["isolation:UNIQUE"])).ok
+
+
 def test_the_old_copy_is_deleted_only_after_the_start() -> None:
     sim = database()
     move(sim)

@@ -6,21 +6,77 @@ import pytest
 
 from mesos_actor.simulation.judge.record import EndedBy
 from mesos_actor.testing import SECOND_US, workload
-from tests.simulation.judge.scenes import batch, hosts, service
+from tests.simulation.judge.scenes import POOL, batch, hosts, problems, runs_of, service
 
 pytestmark = pytest.mark.slow
 
 
-def test_a_replacement_that_failed_to_start_was_launched_all_the_same() -> None:
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_a_copy_whose_replacements_failed_to_start_is_taken_back(order: str, has_new_leader: bool) -> None:
     sim = hosts("cpus:1")
-    sim.play([service(0, "web"), workload.AddAgent(5 * SECOND_US)])
+    sim.play([service(0, "web", update={"order": order}), workload.AddAgent(5 * SECOND_US)])
     sim.run(6)
     sim.faults.isolate("agent0", at_s=10, for_s=40)
+    if has_new_leader:
+        sim.faults.crash("master", at_s=42, restart_after_s=1)
     for nth in range(12):
         sim.faults.launch("agent1", nth=nth, fate="fail")
-    sim.run(60)
+    sim.run(90)
 
-    assert sim.ledger()[0].ended_by is EndedBy.SCHEDULER
+    assert [process.ended_by for process in sim.ledger()] == [EndedBy.NOBODY]
+    assert not problems(sim)
+
+
+def test_a_copy_whose_replacement_still_pulls_is_taken_back() -> None:
+    sim = hosts("cpus:1")
+    sim.play([service(0, "web", container={"image": "sim-pull:50"}), workload.AddAgent(5 * SECOND_US)])
+    sim.faults.isolate("agent0", at_s=60, for_s=40)
+    sim.run(160)
+
+    assert [wait.killed_by for wait in sim.read_record().image_waits] == [EndedBy.NOBODY, EndedBy.SCHEDULER]
+    assert [process.ended_by for process in sim.ledger()] == [EndedBy.NOBODY]
+
+
+def test_a_refused_service_preempts_once_and_starts_when_it_is_corrected() -> None:
+    def web(mem: int) -> workload.RunJob:
+        sidecar = {"name": "proxy", "command": ["sleep", "100000"], "cpus": 0.5, "mem": mem}
+        return service(20, "web", role="a", cpus=0.5, sidecar=[sidecar])
+
+    sim = hosts("cpus:2;disk:100000")
+    sweep = batch(2, "sweep", 10_000, "bo", role="b", instances=2, preemptible=True)
+    sim.play([workload.FormTeam(0, "a", ("ann",)), workload.FormTeam(0, "b", ("bo",)), sweep])
+    sim.play([web(mem=8), workload.OrderJob(200 * SECOND_US, "web", {"do": "apply", "spec": web(mem=32).file})])
+    sim.run(190)
+    assert sum(process.ended_by is EndedBy.PREEMPTION for process in sim.ledger()) == 1
+    assert "at least 32 MiB" in problems(sim)
+    assert "No host takes" not in problems(sim)
+
+    sim.run(40)
+    assert len(runs_of(sim, "web")) == 1
+
+
+@pytest.mark.parametrize("condition", ["finished", "failed", "ended"])
+def test_a_hidden_job_meets_no_condition(condition: str) -> None:
+    sim = hosts("cpus:2;disk:100000")
+    second = batch(5, "second", 1, "bo", role="b")
+    second.file["after"] = [f"first:{condition}"]
+    teams = [workload.FormTeam(0, "a", ("ann",)), workload.FormTeam(0, "b", ("bo",))]
+    sim.play([*teams, batch(2, "first", 100, role="a"), second])
+    sim.run(15)
+
+    assert len(sim.ledger()) == 1
+    assert "not visible to you" in sim.read_record().jobs[1].outcome
+
+
+@pytest.mark.parametrize("pull_s", [50, 200])
+def test_a_pull_uses_up_the_lifetime_of_a_rented_host(pull_s: int) -> None:
+    sim = hosts("cpus:0.5")
+    train = batch(1, "train", 100, container={"image": f"sim-pull:{pull_s}"})
+    sim.play([workload.ApplyPool(0, POOL | {"lifetime": "120s"}), train])
+    sim.run(200)
+
+    assert "lifetime" in sim.read_record().jobs[0].outcome
     assert sim.breaches() == []
 
 
@@ -56,3 +112,23 @@ def test_a_cron_run_that_gets_the_new_file_is_not_replaced_for_being_outdated() 
     sim.run(130)
 
     assert len(sim.read_record().jobs) == 2
+
+
+def test_no_pool_is_expected_to_start_a_host_for_a_service_that_needs_a_lasting_one() -> None:
+    sim = hosts("cpus:0.5")
+    sim.play([workload.ApplyPool(0, POOL), service(1, "db", at_most_one=True)])
+    sim.run(200)
+
+    assert sim.ledger() == []
+    assert sim.breaches() == []
+
+
+def test_probes_that_fail_while_there_is_no_leader_are_a_cause() -> None:
+    sim = hosts("cpus:1")
+    check = {"command": ["true"], "interval": "1s", "consecutive_failures": 2, "delay": "1s", "grace": "3s"}
+    sim.play([service(0, "web", health_check=check), workload.FailProbes(20 * SECOND_US, 0, 10 * SECOND_US)])
+    sim.faults.crash("master", at_s=10, restart_after_s=40)
+    sim.run(60)
+
+    assert sim.ledger()[0].ended_by is EndedBy.AGENT
+    assert sim.breaches() == []

@@ -1,0 +1,38 @@
+"""A service's copy runs only where its volume is. So a move to a host that its constraints forbid would stop it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import is_sidecar
+from ...protocol.resources.bundle import Resource
+from ..constraints import Site, check_move_target
+from ..leader_state.cluster_state import ClusterState
+from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+
+
+def check_constraints(cluster: ClusterState, target: AgentEntry, volume: Resource, tasks: Sequence[TaskEntry]) -> None:
+    """Raise InvalidInput if the volume's own service, or the service of one of the `tasks` that follow the volume, may
+    not run on the target."""
+    owner, _, _ = volume.volume_id.partition(".")
+    candidates = {*cluster.framework_index.named(owner), *(task.framework_id for task in tasks)}
+    site = cluster.scheduling.state.hosts[target.agent_id].spec.site
+    for framework_id in sorted(candidates & cluster.services):
+        service = cluster.frameworks[framework_id]
+        if volume.role not in service.info.roles:
+            continue
+        if service.progress is None:
+            raise InvalidInput(f"the scheduler of {service.info.name} is just starting; try again in a moment")
+
+        peers = list(_staying_sites(cluster, service, tasks))
+        check_move_target(service.info.name, service.progress.constraints, site, peers)
+
+
+def _staying_sites(cluster: ClusterState, service: FrameworkEntry, moving: Sequence[TaskEntry]) -> Iterator[Site]:
+    hosts = cluster.scheduling.state.hosts
+    for task in service.tasks.values():
+        index = task.task_id.removeprefix(f"{service.info.name}.").partition(".")[0]
+        is_copy = index.isdecimal() and not is_sidecar(task.task_id)
+        if is_copy and task.is_live and task not in moving and task.agent_id in hosts:
+            yield hosts[task.agent_id].spec.site

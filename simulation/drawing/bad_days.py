@@ -18,6 +18,7 @@ from . import days
 from .job_files import ENDLESS_S, Dice, File, command
 
 LENGTH_S = 600
+SERVICES_UP_US = 5 * SECOND_US
 MISHAPS_S = (20, 240)
 MISHAPS = (
     days.cable_is_pulled,
@@ -37,10 +38,12 @@ def plan_calm_day(files: Sequence[File], machines: Sequence[Machine], task_s: fl
     work: list[AnyStep] = [workload.SetLoad(0, 1)]
     for file in files:
         job = RunJob(2 * SECOND_US, _with_simulated_commands(file, task_s if "task" in file else ENDLESS_S))
+        if job.kind == "batch" and any("mounts" in group for group in file["task"]):
+            job = replace(job, at_us=SERVICES_UP_US)  # it would fail if its volume did not exist yet
         work += (workload.SetSecret(0, file.get("role", "*"), name) for name in sorted(secrets_of(job.kind, job.file)))
         work.append(job)
         if job.kind == "cron":  # its schedule may have no time within the day
-            work.append(workload.OrderJob(5 * SECOND_US, file["name"], {"do": "trigger"}))
+            work.append(workload.OrderJob(SERVICES_UP_US, file["name"], {"do": "trigger"}))
 
     shape = Shape(masters=1, agents=0, machines=tuple(machines))
     return Trial(shape=shape, bad_us=LENGTH_S * SECOND_US, work=tuple(work), cancels_jobs=True)

@@ -29,3 +29,14 @@ def test_only_what_users_would_notice_counts(fault: faults.AnyFault, down_s: flo
     assert harm.batches["sleepers"].tasks == repeated
     assert harm.batches["sleepers"].lost_s == pytest.approx(20 * repeated, rel=0.1)
     assert not harm.batches["sleepers"].is_unfinished
+
+
+def test_a_batch_finds_the_volume_of_a_service_that_is_given_with_it() -> None:
+    database = {"name": "db", "role": "db", "shell": "serve", "volume": {"name": "data", "size": 100}}
+    backup = workload.sleepers(1, 1, mounts=["db.data.0:data"]) | {"role": "db"}
+    calm = plan_calm_day([backup, database], [Machine(resources="cpus:4;mem:1024;disk:1000")], task_s=1)
+
+    harm = measure_day(replace(calm, bad_us=15 * SECOND_US))
+
+    assert not harm.batches["sleepers"].has_failed
+    assert not harm.batches["sleepers"].is_unfinished

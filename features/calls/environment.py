@@ -47,4 +47,4 @@ def with_modules(command: Command, workdir: str) -> Command:
 
 def image_hint(image: str) -> str:
     """Return what to append to the reason why a worker never started; nothing without an image."""
-    return image and f"; check that {image} has mesos-actor installed for its python3, or for python="
+    return image and f"; check that {image} has this release of mesos-actor for its python3, or for python="

@@ -6,6 +6,8 @@
 4. After that, a handle's part stays until its sender has released it or falls silent. Any other part is **spare**, and
    stays for SPARE_S, in case the next call has the same value.
 5. Parts that no call needs give way to a value that would not fit otherwise. They can be fetched again.
+6. Other workers take room during a fetch. So the room is measured again as parts are claimed, and a value that no
+   longer fits leaves at once, for the sake of the others.
 
 Questions and answers may be lost, repeated or reordered.
 """
@@ -41,6 +43,8 @@ MAX_TRANSFERS = 32
 """Limit on the parts that are fetched from one sender at a time."""
 LOOK_AGAIN_S = 0.02
 """The interval of the looks for a part that another worker fetches."""
+ROOM_CHECKS = 8
+"""About how often the room is measured during a call's fetch. Each measurement looks at all parts on the host."""
 POLL_S = 2.0
 MAX_UNANSWERED_POLLS = 30
 SPARE_S = 30.0
@@ -67,7 +71,7 @@ class Store(Protocol):
         """Give up a held or claimed part. The part leaves the host with its last holder."""
 
     def room_bytes(self, parts: list[Part]) -> int:
-        """Return the room for `parts`, including what other workers have taken for them already."""
+        """Return the room for `parts`, including what they have taken already."""
         ...
 
     def place(self) -> Place | None:
@@ -123,6 +127,10 @@ class _Need(msgspec.Struct, eq=False):
     manifest: Manifest
     missing: dict[Part, None]
     on_ready: Callable[[str], None]
+    size_bytes: int
+    claimed: set[Part] = set()
+    #: What was claimed since the room was last measured.
+    unchecked_bytes: int = 0
     error: str = ""
 
 
@@ -150,7 +158,9 @@ class Inbox:
     ) -> None:
         """Fetch a call's parts, and keep them until `release(key)`. `advance` calls `on_ready` once: with "", or with
         the reason why the parts cannot come."""
-        need = self._needs[key] = self._waiting[key] = _Need(source, manifest, {}, on_ready)
+        need = self._needs[key] = self._waiting[key] = _Need(
+            source, manifest, {}, on_ready, size_of(set(manifest.parts))
+        )
         self._poll_s = min(self._poll_s, now_s + POLL_S)
         self.due_s = now_s
         try:
@@ -217,6 +227,7 @@ class Inbox:
 
             if need.error:
                 self.release(key, now_s)
+                self._evict([part for part in self._unneeded() if part in need.claimed])
             if need.error or not need.missing:
                 self._waiting.pop(key, None)
                 need.on_ready(need.error)
@@ -243,8 +254,13 @@ class Inbox:
             elif self.store.claim(part):
                 self._transfers_begun += 1
                 transfer = source.transfers[part.digest] = _Transfer(part, self._transfers_begun)
+                self._note_claim(need, part)
+                if need.error:
+                    return
                 self._ask(source, transfer, now_s)
 
+        if need.unchecked_bytes and not need.missing:
+            self._make_room(need)
         if need.missing and not source.transfers:
             self.due_s = min(self.due_s, now_s + LOOK_AGAIN_S)
 
@@ -312,7 +328,14 @@ class Inbox:
             del self._held[part]
             self.store.release(part)
 
+    def _note_claim(self, need: _Need, part: Part) -> None:
+        need.claimed.add(part)
+        need.unchecked_bytes += part.size_bytes
+        if need.unchecked_bytes * ROOM_CHECKS >= need.size_bytes:
+            self._make_room(need)
+
     def _make_room(self, need: _Need) -> None:
+        need.unchecked_bytes = 0
         spare = [part for part, held in self._unneeded().items() if held.owner is None]
         spare.sort(key=lambda part: self._held[part].used_s)
         spare_bytes = 0
@@ -321,19 +344,19 @@ class Inbox:
             if spare_bytes > MAX_SPARE_BYTES or count > MAX_SPARE_PARTS:
                 self._evict([part])
 
-        missing = list(need.missing)
-        if size_of(missing) <= self.store.room_bytes(missing):
+        parts = list(dict.fromkeys(need.manifest.parts))
+        if need.size_bytes <= self.store.room_bytes(parts):
             return
         self._evict(list(self._unneeded()))
-        room_bytes = self.store.room_bytes(missing)
-        if size_of(missing) > room_bytes:
+        room_bytes = self.store.room_bytes(parts)
+        if need.size_bytes > room_bytes:
             need.error = (
-                f"the call's large values need {_mib(size_of(missing))}, and {self.store.describe()} has room for "
+                f"the call's large values need {_mib(need.size_bytes)}, and {self.store.describe()} has room for "
                 f"{_mib(room_bytes)}; send less at once, drop handles that you no longer need, or free space there"
             )
 
     def _describe_failure(self, need: _Need, error: OSError) -> str:
-        size = _mib(size_of(need.manifest.parts))
+        size = _mib(need.size_bytes)
         return f"the call's large values of {size} cannot be written to {self.store.describe()}: {error}"
 
     def _review_unneeded(self, now_s: float) -> None:

@@ -24,7 +24,6 @@ NOT_COMMANDS = {
     ("CONTRIBUTING.md", "contact"),
     # The project's name is a word of a sentence.
     ("benchmarks/peers/__init__.py", "against"),
-    ("features/calls/environment.py", "installed"),
     ("integrations/parsl/src/mesos_actor_parsl/provider.py", "task"),
     ("integrations/snakemake/src/snakemake_executor_plugin_mesos_actor/executor.py", "task"),
     ("integrations/snakemake/tests/test_executor.py", "task"),

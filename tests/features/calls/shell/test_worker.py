@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import multiprocessing
 import os
+import pickle
 import random
 import signal
 import sys
@@ -28,6 +29,7 @@ from mesos_actor.features.calls.shell.eviction import sweep_values
 from mesos_actor.features.calls.shell.pickling import FunctionCache, pickled_initializer, put
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
+from mesos_actor.features.calls.shell.unpickling import HUGE_BYTES
 from mesos_actor.features.calls.shell.wire import (
     ENDED,
     FAILURE,
@@ -55,6 +57,7 @@ from mesos_actor.features.calls.values import (
     Question,
 )
 from mesos_actor.protocol.environment import HOME_QUOTA_BYTES
+from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, Node, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.executors import (
@@ -197,6 +200,35 @@ def test_a_result_past_every_bound_fails_by_name(tmp_path: Path) -> None:
     status = worker.result()
 
     assert status.data[:1] == FAILURE and b"at most 150 bytes" in status.data
+
+
+@pytest.mark.parametrize(("fields", "initializer_bytes"), [({"modules": "a1"}, 0), ({"size_bytes": 9}, 0), ({}, 9)])
+def test_a_call_of_the_previous_release_does_not_run_without_what_it_needs(
+    tmp_path: Path, fields: dict[str, object], initializer_bytes: int
+) -> None:
+    data = msgspec.msgpack.encode({"pickled": pickle.dumps((abs, (1,), {})), **fields})
+
+    result, _ = outcome("t1", data, tmp_path, WorkerSettings(PYTHON, 1, initializer_bytes=initializer_bytes))
+
+    _, error = opened((result,))
+    assert isinstance(error, LocalError) and "the cluster was upgraded" in str(error)
+
+
+def test_the_previous_release_gets_a_huge_result_as_one_pickle(tmp_path: Path) -> None:
+    worker = Worker(tmp_path, WorkerSettings(PYTHON, 1, initializer_bytes=0))
+    worker.launch("t1", lambda: pickle.PickleBuffer(bytes(HUGE_BYTES)), (), {})
+
+    note = msgspec.msgpack.decode(worker.result().data[1:], type=FileNote)
+
+    assert len(pickle.loads((tmp_path / note.path).read_bytes()[1:])) == HUGE_BYTES
+
+
+def test_a_worker_of_the_previous_release_cannot_misread_the_settings() -> None:
+    class PreviousSettings(msgspec.Struct):
+        initializer_bytes: int = 0
+
+    with pytest.raises(msgspec.ValidationError):
+        msgspec.msgpack.decode(msgspec.msgpack.encode(WorkerSettings(PYTHON, 1)), type=PreviousSettings)
 
 
 # -- large values -----------------------------------------------------------------------------------------------------
@@ -373,6 +405,23 @@ def test_a_value_that_does_not_fit_fails_its_call_with_both_sizes(host: Host, mo
     assert isinstance(error, OSError) and "need 4.0 MiB" in str(error) and "has room for 3." in str(error)
     assert [fetched_mib(worker, os.urandom(3 * MIB)) for _ in range(2)] == [3, 3]  # the first gives way
     (host.directory / "other").unlink()
+
+
+def test_values_that_arrive_together_do_not_overfill_the_home(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(HOME_QUOTA_BYTES, str(8 * MIB))
+    monkeypatch.setattr(inbox, "MAX_TRANSFERS", 1)
+    calls = {
+        host.start(): CALLS.call(len, ([pickle.PickleBuffer(os.urandom(MIB)) for _ in range(5)],), {}) for _ in range(3)
+    }
+    asked = [(worker, one) for worker, call in calls.items() for one in questions(worker.give("t1", call))]
+
+    while asked:
+        worker, question = asked.pop(0)
+        asked += [(worker, one) for one in deliver(worker, outbox.OUTBOX.answer(question))]
+        assert host.stored_mib() < 8
+
+    assert [worker.result().state for worker in calls if worker.executor.tasks] == [TaskState.FINISHED]
+    assert host.stored_mib() == 5
 
 
 def test_a_cache_that_others_can_read_is_not_used(host: Host) -> None:

@@ -406,9 +406,18 @@ class HostedScheduler(Actor):
         # Setting the timer at every event would keep putting the write off.
         if self._changes and (not had_changes or self._is_next_urgent != was_urgent):
             ctx.set_timer(_FLUSH, 0 if self._is_next_urgent else LINGER_US)
+        if self._is_report_awaited():
+            self._report(ctx)
         if not self._will_report:
             self._will_report = True
             ctx.set_timer(_REPORT, REPORT_DELAY_US)
+
+    def _is_report_awaited(self) -> bool:
+        """The leader moves no volume of a service before the first report, which has the service's constraints."""
+        if self._reported is not None or self.driver is None:
+            return False
+        author = self.driver.author
+        return isinstance(author, Service) and author.connected and author.state.spec.uses_volumes
 
     def _capture_effects(
         self, ctx: Context, driver: FrameworkActor, handler: Callable[[FrameworkActor], None]

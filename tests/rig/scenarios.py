@@ -77,7 +77,7 @@ BAD_NETWORK = (
     Fault("replace-master", operators.replace_master, victims.oldest_master, weight=3),
 )
 
-POWER_CUTS = (Fault("power-off-agent", processes.cut_power, victims.agent, (0, 1), weight=30),)
+POWER_CUTS = (Fault("power-off-agent", operators.cut_power_and_uncordon, victims.agent, (0, 1), weight=30),)
 POWER_LAYOUT = Layout(masters=1, agents=2, teams=(Team("ads", "nobody", ("ada",)),), has_loop_disks=True)
 
 SCENARIOS = {

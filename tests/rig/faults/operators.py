@@ -43,6 +43,27 @@ def cordon(premises: Premises, agent: Node, kills_after_s: float = NEVER) -> con
     return _keep_work_away(premises, entry, "cordon", "uncordon")
 
 
+@contextlib.contextmanager
+def cut_power_and_uncordon(premises: Premises, agent: Node) -> Generator[None]:
+    """A host rests after its third crash. Without the order, the later cuts would meet no task."""
+
+    def end_rest() -> bool:
+        (row,) = (row for row in premises.operator.rows("agents") if row["hostname"] == agent.name)
+        if "has crashed" in str(row):
+            premises.say(f"{agent.name} rests, and is uncordoned")
+            entry = Cordon(sent_s=premises.now_s(), host=agent.name, lifting_s=premises.now_s())
+            premises.record.cordons.append(entry)
+            _order(premises, f"uncordon {agent.name}")
+            entry.lifted_s = premises.now_s()
+            return False
+        return bool(row["state"] == "active")
+
+    with premises.away(agent):
+        with cut_power(premises, agent):
+            yield
+        wait_until(end_rest, f"{agent.name} takes work again")
+
+
 def schedule_maintenance(premises: Premises, agent: Node) -> contextlib.AbstractContextManager[None]:
     entry = Cordon(sent_s=premises.now_s(), host=agent.name, is_maintenance=True)
     return _keep_work_away(premises, entry, "maintenance schedule", "maintenance cancel")

@@ -475,6 +475,7 @@ class Agent(Actor):
     @handles(RunTasks, sender=Sender.KEY_HOLDER)
     def on_run_tasks(self, ctx: Context, sender: Address, message: RunTasks) -> None:
         """Launch the tasks. If they come from an older leader, or from one that we have left, send a rejection."""
+        self.registration.check_ping_deadline(ctx)
         problem = None
         if message.queued_indexes:
             problem = array_error(message)

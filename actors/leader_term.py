@@ -149,6 +149,7 @@ class LeaderTerm:
         self.host_facts = MasterFacts(tables)
         self.startup_gate = StartupGate(tables, self.offers)
         self.offers.before_allocation = self.startup_gate.hold_opened_hosts
+        self.agents.on_return = self.startup_gate.note_return
         self.progress_reports.on_stored = self.startup_gate.note_report
         self.ended_copies = EndedCopies(tables, self.offers)
         self.volume_moves.on_rooms = self.ended_copies.keep_for_moves

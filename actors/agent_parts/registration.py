@@ -88,6 +88,7 @@ class Registration:
         self.attempt = 0
         self._backoff_us = _backoff_of(settings)
         self._ping_timeout_us = 0
+        self._ping_due_us = 0
         self._recovery_us = 0
         #: Whether NEW_AGENT_TIMEOUT_US applies to the latest request.
         self._has_new_agent_timeout = False
@@ -299,7 +300,7 @@ class Registration:
         self._has_sent_request = False
         self._ping_timeout_us = max(message.ping_timeout_ms, _MIN_PING_TIMEOUT_MS) * 1_000
         ctx.cancel_timer(REGISTER_TIMER)
-        ctx.set_timer(PING_TIMER, self._ping_timeout_us)
+        self._await_ping(ctx)
         ctx.watch(node_of(sender))
         ctx.log("registered", agent=message.agent_id, master=sender, term=message.term)
         return True
@@ -352,10 +353,11 @@ class Registration:
         if not self.agent_id:
             return
         ctx.send_at_once(sender, answer)  # an agent that waits for its disk is still alive
+        self.check_ping_deadline(ctx)
         if self.connected and sender == self.master and message.connected:
             self.term = message.term
             self._recovery_us = min(max(0, message.recovery_ms) * 1_000, self._backoff_us.longest)
-            ctx.set_timer(PING_TIMER, self._ping_timeout_us)
+            self._await_ping(ctx)
             # No master can dial an invited agent, or one behind NAT. So the next leader's call needs a link from here.
             for follower in message.followers:
                 ctx.watch(follower)
@@ -374,6 +376,16 @@ class Registration:
     def _is_registering_with(self, leader: Address, term: Term) -> bool:
         """Whether we are already registering with `leader`, for `term` or a newer one."""
         return self._has_sent_request and self._search.current == leader and term <= self.term
+
+    def _await_ping(self, ctx: Context) -> None:
+        self._ping_due_us = ctx.now_us + self._ping_timeout_us
+        ctx.set_timer(PING_TIMER, self._ping_timeout_us)
+
+    def check_ping_deadline(self, ctx: Context) -> None:
+        """Register again if the ping timer is overdue. An agent that has stood still reads old messages before its
+        timers fire, and the tasks that these order may have run elsewhere since."""
+        if ctx.now_us > self._ping_due_us:
+            self.on_ping_timer(ctx)
 
     @timer(PING_TIMER)
     def on_ping_timer(self, ctx: Context, _rest: str = "") -> None:

@@ -339,7 +339,7 @@ class Tasks:
         elif is_on_disk:
             ctx.send_at_once(CONTAINERIZER, launch)  # it need not wait for a sync
         else:
-            ctx.send(CONTAINERIZER, launch)
+            ctx.send(CONTAINERIZER, replace(launch, sent_us=ctx.now_us))
 
     def _container_launch(
         self, ctx: Context, framework: HostedFramework, order: RunTasks, run: TaskRun, command: Command

@@ -66,6 +66,7 @@ MAX_DETAILED = 100
 _UNNAMED = {
     "taken": "nothing is free",
     "reserved": "what is free is reserved for other roles",
+    "outage": "the hosts are just returning from an outage",
     "every-host": "the services with every_host start first",
     "claimed": "what is free is kept for another waiting task",
     "quota": "a quota leaves too little of what is free",

@@ -40,6 +40,7 @@ _REASON_OF = {
 }
 _WITHHELD_TEXTS = {
     Withheld.EVERY_HOST: "the host has just opened, and the services with every_host start first",
+    Withheld.OUTAGE: "the host is back from an outage, and waits a moment for the hosts that were lost with it",
     Withheld.EXCLUSIVE: "an exclusive task has the whole host",
     Withheld.HOARDING: "with this host, the job's unanswered offers would hold too much of the cluster",
 }

@@ -46,6 +46,7 @@ K = TypeVar("K")
 class Withheld(enum.StrEnum):
     """Why a job may be offered nothing of a host, whether or not a task would fit. The values are `why`'s reasons."""
 
+    OUTAGE = "outage"
     EVERY_HOST = "every-host"
     TOO_SMALL = "too-small"
     EXCLUSIVE = "exclusive"
@@ -134,7 +135,7 @@ class SchedulingState:
         self.opened: dict[AgentId, None] = {}
         """The agents that were added or activated, until the master has looked at them."""
         self.kept_for: dict[AgentId, Container[FrameworkId]] = {}
-        """The agents that are offered only to these services, whose copies go first (sharing/startup_gate.py)."""
+        """The agents that are offered only to these services, or to nobody (sharing/startup_gate.py)."""
         self.borrowers: dict[FrameworkId, None] = {}
         """The known frameworks that take revocable resources."""
         self.prioritized: set[FrameworkId] = set()
@@ -363,7 +364,7 @@ class SchedulingState:
         `account` replaces the job's own, while the parts of a gang are tried out.
         """
         if self.kept_for and self.is_kept_from(job, host):
-            return Withheld.EVERY_HOST
+            return Withheld.EVERY_HOST if self.kept_for[host.agent_id] else Withheld.OUTAGE
 
         whole = bundle = host.offerable(job)
         if not self.is_useful(job, whole[1]):

@@ -2,6 +2,8 @@
 
 Hosts are added because work waits. That work would fill them before a service has heard of them, and may need the
 service from its first second. A hold is bounded, so a broken service only delays a host. (Kubernetes: startup taints)
+
+Before that, a host that returns from an outage waits for those that were lost with it, or it would repeat their work.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from typing import NamedTuple
 
 from ...protocol.ids import AgentId, FrameworkId
 from ...protocol.messages.jobs import Pending
+from ...protocol.messages.registry import AgentRecord
 from ...protocol.messages.values import Demand
 from ..actor import SECOND_US, Context
 from ..composition import timer
@@ -38,6 +41,10 @@ class StartupGate(TermPart):
         self._offers = offers
         self._state = tables.scheduling.state
         self._holds: dict[AgentId, _Hold] = {}
+        #: The hosts that are back from an outage, those for which they wait, and until when.
+        self._returned: dict[AgentId, None] = {}
+        self._missing: set[AgentId] = set()
+        self._missing_until_us = 0
 
     @cached_property
     def _services(self) -> dict[FrameworkId, None]:
@@ -55,12 +62,49 @@ class StartupGate(TermPart):
             self._services[job.framework_id] = None
             self._state.all_dirty = True
 
+    def note_return(self, ctx: Context, lost: AgentRecord) -> None:
+        """Offer an unreachable host that is back to nobody, until those that were lost at about its time are too."""
+        if lost.agent_id not in self._missing:
+            window_us = self.settings.outage_window_ms * 1_000
+            away = (other for other in self.cluster.inactive_agents.values() if other.state == "unreachable")
+            together = {other.agent_id for other in away if abs(other.since_us - lost.since_us) <= window_us}
+            if together <= {lost.agent_id}:
+                return
+            self._missing |= together
+
+        if not self._returned:
+            self._missing_until_us = ctx.now_us + self.settings.ping_timeout_ms * 1_000
+            self.timers.arm(ctx, "return-gate", PASS_US)
+        self._returned[lost.agent_id] = None
+        self._holds.pop(lost.agent_id, None)
+        self._state.kept_for[lost.agent_id] = ()
+
+    @timer("return-gate")
+    def release_returned_hosts(self, ctx: Context, _rest: str) -> None:
+        if self._missing and ctx.now_us < self._missing_until_us:
+            # The release comes one pass after the last return, so that the jobs have heard of that host's tasks.
+            self._missing = set(filter(self._is_missing, self._missing))
+            self.timers.arm(ctx, "return-gate", PASS_US)
+            return
+
+        for agent_id in self._returned:
+            del self._state.kept_for[agent_id]
+            self._state.opened[agent_id] = None
+        self._returned.clear()
+        self._missing.clear()
+        self._state.all_dirty = True
+        self._offers.schedule_allocation(ctx)
+
+    def _is_missing(self, agent_id: AgentId) -> bool:
+        agent = self.cluster.agents.get(agent_id)
+        return not self.cluster.is_gone(agent_id) if agent is None else not agent.connected
+
     def hold_opened_hosts(self, ctx: Context) -> None:
         """Call this before each allocation."""
         while self._state.opened:
             agent_id, _ = self._state.opened.popitem()
             agent = self.cluster.agents.get(agent_id)
-            if agent is None:
+            if agent is None or agent_id in self._returned:
                 continue
 
             services = filter(None, map(self.cluster.frameworks.get, self._services))

@@ -51,7 +51,7 @@ from ..images.logins import login_of
 from ..images.registry import RegistryOptions, look_up_image
 from ..pipeline.command import CommandError
 from ..pipeline.digests import answer_lookup
-from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter, recovered_of
+from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter, lateness_error, recovered_of
 from ..pipeline.fetch import DEFAULT_SOURCES, Sources
 from ..pipeline.isolator import IsolatorError
 from ..pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
@@ -351,6 +351,8 @@ class DockerContainerizer:
             self._fail(
                 container_id, "spawn", f"this agent holds {len(self._containers)} Docker containers, which is its limit"
             )
+        elif problem := lateness_error(message.sent_us, self._outlet.now_us()):
+            self._fail(container_id, "host", problem)
         elif problem := taken_port_error(message.command.ports):
             self._fail(container_id, "port", problem)
         else:

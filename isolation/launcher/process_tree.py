@@ -96,6 +96,15 @@ def live_thread_of(pid: int) -> int:
     return next((thread for thread in threads if thread != pid), pid)
 
 
+def waits_for_disk(pid: int) -> bool:
+    """Whether a thread of the process is in uninterruptible sleep."""
+    try:
+        threads = map(int, os.listdir(f"/proc/{pid}/task"))
+    except OSError:
+        return False
+    return any(stat is not None and stat.state == b"D" for stat in map(stat_of, threads))
+
+
 def all_pids() -> list[int]:
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]
 

@@ -67,6 +67,8 @@ class LaunchContainer(Message, frozen=True):
     """Variables that the command's own environment overrides."""
     needs_personal_account: bool = False
     """Fail the launch if its user is root, the agent's user or a system account. Set for `:own`."""
+    sent_us: int = 0
+    """When the agent sent it, if it had to wait for the agent's records. A launch that arrives much later fails."""
 
     @property
     def avoids_loopback(self) -> bool:

@@ -270,7 +270,7 @@ class Faults:
         self.add(faults.Copy(self.host(agent), _us("at_s", at_s)))
 
     def stop_launcher(self, agent: Who, *, at_s: float, for_s: float | None = None) -> None:
-        """Freeze the agent's launcher for `for_s` or until `calm`.
+        """Freeze the agent's launcher for `for_s` or until `calm`. The agent wakes it after two minutes.
 
         Args:
             agent: A simulated agent, or the name of its host.

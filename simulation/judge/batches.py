@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from .demand import has_ended_as_asked, may_have_failed, succeeded
-from .facts import FRESH_S, IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, RECONNECT_S, REQUEUE_STATUS, Facts, Instance
+from .facts import FRESH_S, IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, REQUEUE_STATUS, Facts, Instance
 from .files import BatchFile, Group, split_condition
 from .needs import may_lack_needs
 from .outages import RECOVERY_S
@@ -114,12 +114,6 @@ def _is_forgotten_and_released(facts: Facts, earlier: Process, later: Process) -
 
 def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
     """Whether the host of a success was there to tell of it when the next attempt was decided on."""
-    before_s = later.start_s - RECONNECT_S
-    if earlier.host != later.host and all(facts.is_absent(attempt.host, before_s) for attempt in (earlier, later)):
-        return False  # by Exemption.FIRST_HOST_BACK
-    if earlier.host != later.host and _was_in_minor_outage(facts, earlier, later):
-        return False  # likewise
-
     troubles = facts.troubles(earlier.host, earlier.start_s, later.start_s)
     is_only_away = all(trouble.kind is TroubleKind.AWAY and not trouble.is_power_cut for trouble in troubles)
     is_back = all(trouble.end_s < later.start_s for trouble in troubles)
@@ -127,15 +121,6 @@ def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
     if facts.hosts[earlier.host].is_ephemeral and away_s >= REMOVAL_S:
         return False
     return bool(troubles) and is_only_away and is_back and earlier.end_s <= later.start_s
-
-
-def _was_in_minor_outage(facts: Facts, earlier: Process, later: Process) -> bool:
-    """Whether both hosts have just returned from an outage of too few hosts for the leader to suspect its network."""
-    before_s = later.start_s - RECONNECT_S
-    hosts = [host for host in facts.record.hosts if host.since_s <= before_s and host.gone_s > earlier.start_s]
-    away = {host.name for host in hosts if facts.troubles(host.name, before_s, before_s, TroubleKind.AWAY)}
-    unannounced = [name for name in away if not facts.cordons(name, earlier.start_s, before_s)]
-    return {earlier.host, later.host} <= away and 2 * len(unannounced) <= len(hosts)
 
 
 def _has_met_lost_gpu(facts: Facts, attempt: Process) -> bool:

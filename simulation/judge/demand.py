@@ -7,9 +7,8 @@ from collections.abc import Iterator
 from .facts import Facts, Instance
 from .files import BatchFile, Group, ServiceFile, split_condition
 from .needs import host_of_mounts, host_of_volume, may_lack_needs
-from .outages import LASTING_S, RECOVERY_S
-from .promises import Exemption
-from .record import EndedBy, Job, Process, TroubleKind
+from .outages import RECOVERY_S
+from .record import EndedBy, Job, Process
 from .room import Request
 
 
@@ -20,26 +19,13 @@ def sure_requests(facts: Facts, job: Job, from_s: float, to_s: float) -> list[Re
     if job.role_lost_s <= to_s:
         return []  # by Exemption.OWNER_HAS_LEFT
     files = facts.files(job, from_s, to_s)
-    if len(files) > 1 or _excuse_by_hampered_host(facts, job, from_s, to_s):
+    if len(files) > 1:
         return []
 
     (file,) = files
     if isinstance(file, BatchFile):
         return list(_sure_of_batch(facts, job, file, from_s, to_s))
     return list(_sure_of_service(facts, job, file, from_s, to_s))
-
-
-def _excuse_by_hampered_host(facts: Facts, job: Job, from_s: float, to_s: float) -> Exemption | None:
-    """Whether a task of the job is on a host that still answers, but may be unable to report that task's end."""
-    for host in {process.host for process in facts.of_job[job]}:
-        if facts.is_absent(host, from_s):
-            continue
-        for trouble in facts.troubles(host, from_s - LASTING_S, to_s, TroubleKind.AWAY):
-            own = (process for process in facts.of_job[job] if process.host == host)
-            is_unmended = trouble.is_heard and facts.troubles(host, from_s, to_s, TroubleKind.AWAY)
-            if is_unmended and any(process.overlaps(trouble.start_s, to_s) for process in own):
-                return Exemption.HOST_KEEPS_TASKS
-    return None
 
 
 def possible_requests(facts: Facts, job: Job, from_s: float, to_s: float) -> list[Request]:

@@ -127,7 +127,7 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
     if facts.has_failed_helper(process, time_s):
         return Exemption.HELPERS_FATE
 
-    if (is_replaced or _has_started_after_replacement(facts, process)) and facts.may_be_given_up(process, time_s):
+    if is_replaced and facts.may_be_given_up(process, time_s):
         return Exemption.REPLACED
     if process.ended_by is EndedBy.SCHEDULER and _may_have_spoilt_replacement(facts, process):
         return Exemption.REPLACED
@@ -147,13 +147,6 @@ def _cause_in_drain(facts: Facts, process: Process, later: list[Process]) -> Exe
     is_new = process.ordered_s < process.start_s + IN_FLIGHT_S
     may_be_unready = shape.has_checks or shape.sidecar or any(other.start_s < process.end_s for other in later)
     return Exemption.NOT_READY_YET if is_new or (may_be_unready and not was_serving(facts, process)) else None
-
-
-def _has_started_after_replacement(facts: Facts, process: Process) -> bool:
-    """Whether the launch has waited on a host that stood still, while another attempt started elsewhere."""
-    stalls = facts.troubles(process.host, process.start_s - IN_FLIGHT_S, process.start_s, TroubleKind.AWAY)
-    others = [other for other in facts.attempts[facts.instance_of[process]] if other.host != process.host]
-    return any(stall.start_s < other.start_s <= process.start_s for stall in stalls for other in others)
 
 
 def _may_have_spoilt_replacement(facts: Facts, process: Process) -> bool:

@@ -56,7 +56,6 @@ class Exemption(enum.Enum):
     CORDON = "operate/maintenance.md", "A **cordon** keeps new tasks off a host."
     SICK_HOST = "operate/health.md", "While the check fails, no new task starts on the host."
     HOST_RESTS = "operate/health.md", "no task starts there until h3 has stayed up twice as long as between its crashes"
-    HOST_KEEPS_TASKS = "operate/health.md", "A host whose agent still answers and writes keeps its tasks"
     AWAITS_VOLUME = "work/volumes.md", "A copy always runs on the volume's host, and waits while that host is away"
     OWNER_HAS_LEFT = "operate/teams.md", "The person's running tasks go on, but the jobs start no new tasks"
     RESERVED = "work/volumes.md", "A **reservation** sets resources of one host aside for a role"
@@ -135,10 +134,6 @@ class Exemption(enum.Enum):
 
     # Why finished work may run again.
     END_WAS_NOT_HEARD = "work/batches.md", "A host that is only cut off may still be running the first attempt"
-    FIRST_HOST_BACK = (
-        "operate/recovery.md",
-        "After a longer outage, the first host that returns may get the others' work",
-    )
     END_IS_FORGOTTEN = "operate/recovery.md", "It runs after the release, perhaps for the second time."
     APPLIED_AGAIN = "work/services.md", "the old service goes on instead"
     GANG_RUNS_AGAIN = "work/gangs.md", "All ranks run again, whatever the others exited with."

@@ -14,8 +14,8 @@ from typing import Any, Protocol
 import msgspec
 
 from ...isolation.disk.fullness import Space
-from ...isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES
-from ...isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter, recovered_of
+from ...isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES, WAKE_PROBES
+from ...isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter, lateness_error, recovered_of
 from ...protocol.environment import INDEX, LAUNCH, TASK_ID
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from ...protocol.messages.base import Message
@@ -369,6 +369,8 @@ class FakeContainerizer:
             self._ends.send(ContainerStarted(container_id, known.pid, known.run.image))
             if known.ended:
                 self._ends.send(known.exited)
+        elif problem := lateness_error(message.sent_us, self._outlet.now_us()):
+            self._ends.report_failure(container_id, "host", problem)
         elif self._pulls.lacks(message.command.image):
             self._pulls.wait(message, self._outlet.now_us(), partial(self._on_pulled, message))
         else:
@@ -513,6 +515,9 @@ class FakeContainerizer:
         if not self._stopped:
             return
         self._probes += 1
+        if self._probes > WAKE_PROBES:
+            self.resume()
+            return
         if self._probes >= SILENT_PROBES:
             self._outlet.send(local("agent"), ReportCondition("launcher", "it does not answer", blocks_launches=True))
         if self._probes >= LATE_PROBES:

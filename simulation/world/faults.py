@@ -443,7 +443,7 @@ class Copy(Fault, frozen=True):
 
 
 class Stuck(Fault, frozen=True):
-    """An agent's launcher freezes: it launches nothing and reports no exits.
+    """An agent's launcher freezes: it launches nothing and reports no exits. The agent wakes it after two minutes.
 
     Args:
         host: The host that it strikes.

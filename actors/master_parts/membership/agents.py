@@ -278,6 +278,8 @@ class Agents(TermPart):
         self.restores = restores
         self.on_tasks: Callable[[Context], None] = lambda _ctx: None
         """Called when an agent has registered with tasks."""
+        self.on_return: Callable[[Context, AgentRecord], None] = lambda _ctx, _record: None
+        """Called with the record of an unreachable agent, before that agent is admitted again."""
 
     @recovers(AgentRecord)
     def agent_recovered(self, ctx: Context, record: AgentRecord) -> None:
@@ -442,6 +444,8 @@ class Agents(TermPart):
         """The registry has committed the agent: admit the latest requester that is still waiting."""
         record = next(r for r in committed.records if isinstance(r, AgentRecord))
         returning = record.agent_id in self.cluster.inactive_agents
+        if returning:
+            self.on_return(ctx, self.cluster.inactive_agents[record.agent_id])
         before = self.cluster.agents.get(record.agent_id)
         if before is not None and before.info != record.info:
             self.offers.rescind(ctx, self.outstanding.of_agent(record.agent_id), "agent-lost")

@@ -40,6 +40,54 @@ def test_work_leaves_a_hanging_disk_within_five_minutes(work: str, at_s: float) 
     assert not problems(sim)
 
 
+@pytest.mark.parametrize("work", WORK)
+def test_a_launch_that_has_waited_for_the_disk_does_not_start_after_its_replacement(work: str) -> None:
+    sim = hosts("cpus:1")
+    sim.play([WORK[work]])
+    sim.run(0.9)
+    hang_disk(sim, for_s=300)
+    sim.run(10)
+    sim.add_agent("cpus:1;mem:1024;ports:[1000-1099]")
+    sim.run(340)
+
+    assert {run.host for run in runs_of(sim, "")} == {"agent1"}
+
+
+@pytest.mark.parametrize("at_s", [3, 9], ids=["before a ping", "after a ping"])
+def test_an_agent_that_has_stood_still_starts_no_task_that_was_replaced(at_s: float) -> None:
+    sim = hosts("cpus:1")
+    sim.play([batch(at_s, "job", 20)])
+    sim.faults.pause("agent0", at_s=2.9, for_s=60)
+    sim.run(15)
+    sim.add_agent("cpus:1;mem:1024;ports:[1000-1099]")
+    sim.run(60)
+
+    assert [run.host for run in runs_of(sim, "")] == ["agent1"]
+
+
+def test_a_stopped_launcher_neither_keeps_an_end_nor_costs_running_work() -> None:
+    sim = hosts("cpus:2")
+    sim.play([batch(1, "short", 20), batch(1, "long", 10_000)])
+    sim.faults.stop_launcher("agent0", at_s=10)
+    sim.run(150)
+
+    assert not problems(sim)
+    assert len(sim.agents[0].actor.workload.ended) == 1
+    assert len(runs_of(sim, "")) == 2
+
+
+@pytest.mark.parametrize(("later_s", "runs"), [(0, 2), (15, 2), (100, 3)])
+@pytest.mark.parametrize("lasts_s", [100, 10_000])
+def test_the_first_host_back_waits_a_moment_for_the_others(lasts_s: float, later_s: float, runs: int) -> None:
+    sim = hosts("cpus:2", "cpus:2")
+    sim.play([batch(1, "job", lasts_s, instances=2, placement="spread")])
+    sim.faults.isolate("agent0", at_s=10, for_s=400)
+    sim.faults.isolate("agent1", at_s=10, for_s=400 + later_s)
+    sim.run(450)
+
+    assert len(runs_of(sim, "")) == runs
+
+
 def test_a_disk_that_takes_two_minutes_costs_no_work() -> None:
     sim = hosts("cpus:1")
     sim.play([WORK["batch"]])

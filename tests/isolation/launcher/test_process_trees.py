@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.isolation.launcher import client
 from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.launcher.container import ENDED_WITH_LAUNCHER
 from mesos_actor.isolation.launcher.exit_log import HEAD_BYTES, ExitLog
@@ -284,6 +285,32 @@ def test_container_that_ended_while_no_launcher_watched_is_told_as_that(real: Re
     exited = real.expect(ContainerExited, A)
     assert (exited.exit_status, exited.signal, exited.killed) == (None, None, False)
     assert exited.text == UNKNOWN
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wakes", [True, False])
+def test_a_silent_launcher_is_woken_or_else_replaced_and_its_tasks_run_on(
+    real: RealBench, make_launch: Launch, monkeypatch: pytest.MonkeyPatch, wakes: bool
+) -> None:
+    real.send(make_launch(A, SLEEP), make_launch(B, SLEEP))
+    ending = real.expect(ContainerStarted, A).pid
+    running = real.expect(ContainerStarted, B).pid
+    launcher = real.launcher_pid()
+    os.kill(launcher, signal.SIGSTOP)
+    os.kill(ending, signal.SIGKILL)
+    monkeypatch.setattr(client, "PROBE_US", 50_000)
+    monkeypatch.setattr(client, "WAKE_PROBES", 2 if wakes else -1)
+    monkeypatch.setattr(client, "REPLACE_PROBES", 10_000 if wakes else 30)
+
+    assert real.expect(ContainerExited, A).signal == (signal.SIGKILL if wakes else None)
+    assert (real.launcher_pid() == launcher) == wakes
+    assert is_alive(running)
+
+
+def test_a_launch_that_has_waited_for_long_starts_nothing(real: RealBench, make_launch: Launch) -> None:
+    real.send(make_launch(A, SLEEP, sent_us=1))
+
+    assert real.expect(ContainerFailed, A).reason == "host"
 
 
 def test_exits_kept_by_a_killed_launcher_are_told_by_the_next(real: RealBench, make_launch: Launch) -> None:

@@ -80,7 +80,7 @@ def test_a_pull_uses_up_the_lifetime_of_a_rented_host(pull_s: int) -> None:
     assert sim.breaches() == []
 
 
-def test_after_an_outage_of_half_of_the_hosts_the_first_may_get_the_work_of_the_second() -> None:
+def test_after_an_outage_of_half_of_the_hosts_the_first_waits_for_the_second() -> None:
     sim = hosts("cpus:1", "cpus:0.5", "cpus:0.5")
     sim.play([batch(0, "once", 20), workload.AddAgent(5 * SECOND_US)])
     sim.run(6)
@@ -89,7 +89,7 @@ def test_after_an_outage_of_half_of_the_hosts_the_first_may_get_the_work_of_the_
     sim.faults.crash("agent0", at_s=25.3, restart_after_s=1)  # so its next attempt to register comes second
     sim.run(100)
 
-    assert [process.host for process in sim.ledger()] == ["agent0", "agent3"]
+    assert [process.host for process in sim.ledger()] == ["agent0"]
     assert sim.breaches() == []
 
 

@@ -61,6 +61,8 @@ CPUS = Resources((Resource("cpus", 1_000),))
 SETTINGS = AgentSettings(hostname="h", masters=(M1, M2), resources=CPUS, max_tasks=4, max_executors=2)
 WHO = FrameworkInfo("fw")
 RUNNER = ExecutorInfo(ExecutorId("e"), Command(("run",)))
+DAY_MS = 86_400_000
+"""The ping timeout of a test that lets minutes pass without a ping."""
 M = TypeVar("M", bound=Message)
 
 
@@ -150,8 +152,8 @@ class Bench:
         return [e.reason for e in self.ctx.effects if isinstance(e, Stop)]
 
 
-def registered(missing_tasks: tuple[tuple[FrameworkId, TaskId], ...] = ()) -> Registered:
-    return Registered(AgentId("c-S1"), ClusterId("c"), Term(3), 25_000, missing_tasks)
+def registered(missing_tasks: tuple[tuple[FrameworkId, TaskId], ...] = (), ping_timeout_ms: int = 25_000) -> Registered:
+    return Registered(AgentId("c-S1"), ClusterId("c"), Term(3), ping_timeout_ms, missing_tasks)
 
 
 @pytest.fixture

@@ -73,6 +73,7 @@ from mesos_actor.protocol.messages.values import Command, ContainerSpec, Framewo
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from tests.actors.agent_bench import (
     CPUS,
+    DAY_MS,
     EXECUTOR,
     M1,
     M2,
@@ -771,6 +772,7 @@ def test_states_that_an_executor_may_not_report_are_ignored(bench: Bench) -> Non
 
 
 def test_an_executor_that_does_not_register_is_killed_and_its_tasks_failed(bench: Bench) -> None:
+    bench.tell(M1, registered(ping_timeout_ms=DAY_MS))
     container = only(LaunchContainer, bench.tell(M1, run(custom("a")))).container_id
 
     assert bench.fire(f"executor:{container}") == [KillContainer(container, 0)]
@@ -940,7 +942,7 @@ def test_an_agent_that_is_not_told_what_runs_takes_part_and_launches_nothing(ben
     told = only(RegisterAgent, again.fire("recover"))
     assert [(task.task_id, task.state.value) for task in told.tasks] == [("lives", "RUNNING"), ("ends", "RUNNING")]
     assert [(one.kind, one.blocks_launches) for one in told.conditions] == [("recovery", True)]
-    again.tell(M1, registered())
+    again.tell(M1, registered(ping_timeout_ms=DAY_MS))
     assert updates(again.tell(M1, run(command("late")))) == [("late", "DROPPED", "CONTAINER_LAUNCH_FAILED")]
     for _ in range(100):
         again.fire("recover")

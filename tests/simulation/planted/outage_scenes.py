@@ -18,12 +18,12 @@ def only_host_is_cut_off() -> SimCluster:
     return sim
 
 
-def idle_host_returns_first() -> SimCluster:
+def only_an_idle_host_is_not_cut_off() -> SimCluster:
     sim = hosts("cpus:1", "cpus:1")
     sim.play([batch(0, "job", 1_000, instances=2), workload.AddAgent(5_000_000)])
     sim.run(10)
-    for host, away_s in (("agent0", 61.5), ("agent1", 61.5), ("agent2", 60)):
-        sim.faults.isolate(host, at_s=CUT_S, for_s=away_s)
+    for host in ("agent0", "agent1"):
+        sim.faults.isolate(host, at_s=CUT_S, for_s=60)
     return sim
 
 
@@ -101,7 +101,7 @@ SCENES = {
     "lasting-host-forgotten": host_is_away_for_longer_than_records_are_kept,
     "ready-before-first-probe": slow_server_is_restarted,
     "returned-copy-not-taken-back": only_host_is_cut_off,
-    "outage-not-suspected": idle_host_returns_first,
+    "outage-not-suspected": only_an_idle_host_is_not_cut_off,
     "dead-host-awaited-by-new-leader": host_dies_with_the_leader,
     "volume-copied-while-in-use": slow_database_moves,
     **TEAM_SCENES,

@@ -60,6 +60,7 @@ class UpdatesMakeNothingWorse(ClusterInvariant):
             if isinstance(message, Subscribe):  # these kills are repeated, not decided
                 alone = (copy for copy in state.watched() if copy.successor and copy.successor.is_alone)
                 self._judged.update((message.framework_id, copy.task_id) for copy in alone)
+                self._judged.update((message.framework_id, task_id) for task_id in state.leaving)
             elif (key := (message.framework_id, message.task_id)) not in self._judged:
                 self._judged.add(key)
                 if self._is_up(key) and message.agent_id not in self._drained:

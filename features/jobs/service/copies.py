@@ -133,6 +133,8 @@ class Copy(msgspec.Struct, array_like=True):
     lost_volumes: tuple[str, ...] = ()
     """Those of them that were found missing. The slot stays empty until its owner says how to go on (volumes.py)."""
     lost_hosts: LostHosts = ()
+    leaving: dict[TaskId, AgentId] = {}
+    """Its former tasks that are being killed. A kill may be lost with the leader, so the next scheduler repeats it."""
 
 
 def is_ready(copy: Copy) -> bool:
@@ -249,8 +251,8 @@ class ServiceCopies:
         self.copies: dict[int, Copy] = {}
         #: Task or successor -> its slot.
         self.by_task: dict[TaskId, Copy] = {}
-        #: Tasks without a slot that are being killed.
-        self.leaving: dict[TaskId, AgentId] = {}
+        #: Task that is being killed -> the slot that it has left.
+        self.leaving: dict[TaskId, Copy] = {}
         #: Task whose agent was lost -> its slot. If the agent returns with the task, the task did not crash it.
         self.lost: dict[TaskId, Copy] = {}
         self.changed: dict[str, bytes] = {}
@@ -288,6 +290,8 @@ class ServiceCopies:
         # After a restart it is unknown whether a kill arrived, so kills are sent again.
         copy.ending = False
         self.copies[copy.index] = copy
+        self.leaving.update(dict.fromkeys(copy.leaving, copy))
+        self._kills += copy.leaving.items()
         if copy.away is not None:
             remember(self.lost, copy.away.task_id, copy)
         for holder in (copy, copy.successor):
@@ -429,10 +433,12 @@ class ServiceCopies:
             self._persist(copy)
             self._kills.append((copy.task_id, copy.agent_id))
 
-    def _remove_and_kill(self, task_id: TaskId, agent_id: AgentId) -> None:
+    def _remove_and_kill(self, copy: Copy, task_id: TaskId, agent_id: AgentId) -> None:
         """Kill a task that has left its slot."""
         self.by_task.pop(task_id, None)
-        self.leaving[task_id] = agent_id
+        self.leaving[task_id] = copy
+        copy.leaving[task_id] = agent_id
+        self._persist(copy)
         self._kills.append((task_id, agent_id))
 
     def _drop_successor(self, copy: Copy) -> None:
@@ -453,12 +459,12 @@ class ServiceCopies:
             copy.is_stale = True
             self._kill_task(copy)
         else:
-            self._remove_and_kill(successor.task_id, successor.agent_id)
+            self._remove_and_kill(copy, successor.task_id, successor.agent_id)
 
     def _take_over(self, copy: Copy, successor: Successor) -> None:
         """Make the successor the slot's task."""
         if copy.task_id:
-            self._remove_and_kill(copy.task_id, copy.agent_id)
+            self._remove_and_kill(copy, copy.task_id, copy.agent_id)
         copy.task_id = successor.task_id
         copy.agent_id = successor.agent_id
         copy.ports = successor.ports

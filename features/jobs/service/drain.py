@@ -142,7 +142,7 @@ class MovableService(ServiceState):
 
     def _kill_predecessor(self, predecessor: Copy) -> None:
         self._forget_predecessor(predecessor)
-        self._remove_and_kill(predecessor.task_id, predecessor.agent_id)
+        self._remove_and_kill(self.copies[predecessor.index], predecessor.task_id, predecessor.agent_id)
 
     def _forget_predecessor(self, predecessor: Copy) -> None:
         del self.moving[predecessor.task_id]

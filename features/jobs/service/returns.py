@@ -92,7 +92,7 @@ class ReturningService(MovableService):
             return
 
         if copy.task_id:
-            self._remove_and_kill(copy.task_id, copy.agent_id)
+            self._remove_and_kill(copy, copy.task_id, copy.agent_id)
             copy.ending = False
         self.lost.pop(away.task_id, None)
         move_task(away, copy)

@@ -515,7 +515,9 @@ class ServiceState(DesiredService):
             self.unconfirmed.difference_update(f"{task_id}:{name}" for name in self.wanted.parts)
         if task_id in self.leaving:
             if has_ended:
-                del self.leaving[task_id]
+                left = self.leaving.pop(task_id)
+                del left.leaving[task_id]
+                self._persist(left)
             return True
 
         copy = self.by_task.get(task_id)

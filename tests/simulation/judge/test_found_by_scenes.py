@@ -132,3 +132,19 @@ def test_probes_that_fail_while_there_is_no_leader_are_a_cause() -> None:
 
     assert sim.ledger()[0].ended_by is EndedBy.AGENT
     assert sim.breaches() == []
+
+
+@pytest.mark.parametrize("away_s", [15, 180])
+@pytest.mark.parametrize("cause", ["drain", "restart"])
+def test_a_replaced_copy_is_stopped_although_its_kill_was_lost_with_the_leader(cause: str, away_s: int) -> None:
+    sim = hosts("cpus:1")
+    drain = workload.DrainAgent(20 * SECOND_US, 0, 5 * SECOND_US)
+    order = drain if cause == "drain" else workload.OrderJob(20 * SECOND_US, "web", {"do": "restart"})
+    sim.play([service(0, "web"), workload.AddAgent(5 * SECOND_US), order])
+    sim.run(6)
+    for host in ("agent0", "agent1"):
+        sim.faults.isolate(host, at_s=21.5, for_s=away_s)
+    sim.faults.crash("master", at_s=28, restart_after_s=1)
+    sim.run(away_s + 70)
+
+    assert [process.works_at(sim.now_s) for process in sim.ledger()] == [False, True]

@@ -24,7 +24,7 @@ from ....protocol.messages.agents import (
     ShutdownFramework,
 )
 from ....protocol.messages.registry import AdmitAgent, AgentRecord, Committed, ProposalRefused, UpdateAgent
-from ....protocol.messages.scheduler import OTHER_TERM, ExecutorLost
+from ....protocol.messages.scheduler import OTHER_TERM, ExecutorLost, Update
 from ....protocol.messages.values import TaskReport
 from ....protocol.ownership import GONE_TEXT, LOCAL
 from ....protocol.resources.bundle import Resources, total
@@ -42,6 +42,7 @@ from ...leader_state.term_tables import TermPart, TermTables
 from ...task_history import Change, missed, note
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
+from ..reconciliation import known as known_status
 from ..reconciliation import status_of
 from ..resource_operations import ResourceOperations
 from ..sessions import Sessions
@@ -514,10 +515,8 @@ class Agents(TermPart):
             self.restores.report_tasks(ctx, returned)
             self.journal.tasks_reported(ctx, entry, joined.ended)
             joined.ended.clear()
-            for task in returned if entry.returns else ():
-                text = "Unreachable agent reregistered"
-                reason = Reason.AGENT_REREGISTERED
-                self.sessions.send_status(ctx, task, status_of(task, task.state, reason, text, ctx.now_us))
+            for task in returned:
+                self._announce_task(ctx, entry, task)
         known = list(entry.tasks)
         for at in range(0, len(known), size):
             if at:
@@ -558,6 +557,22 @@ class Agents(TermPart):
         if entry.tasks:
             self.on_tasks(ctx)
         ctx.log("agent_registered", agent=entry.agent_id, sender=sender, tasks=len(entry.tasks))
+
+    def _announce_task(self, ctx: Context, entry: AgentEntry, task: TaskEntry) -> None:
+        """Tell a framework of a task that the agent has reported and this leader did not know."""
+        if entry.returns:
+            text = "Unreachable agent reregistered"
+            status = status_of(task, task.state, Reason.AGENT_REREGISTERED, text, ctx.now_us)
+            self.sessions.send_status(ctx, task, status)
+            return
+
+        # A job's scheduler asks for all its tasks when it subscribes, and the answer has lacked this one. The job may
+        # have given the task up and forgotten it, and the kill may have been lost with the previous leader.
+        framework = self.cluster.frameworks[task.framework_id]
+        has_asked = framework.job is not None and framework.connected
+        if has_asked and task.state not in TERMINAL and not self.restores.predates_restore(task):
+            update = Update(task.framework_id, known_status(task, ctx.now_us), agent_address=entry.info.address)
+            ctx.send(framework.address, update)
 
     def _correct_owners(self, ctx: Context, entry: AgentEntry, message: RegisterAgent) -> None:
         """Tell the agent of the jobs that were taken over while it was away."""

@@ -102,6 +102,13 @@ class Restores(TermPart):
             jobs = named([info.name for _, info in message.frameworks])
             ctx.warn("agent_not_in_backup", host=message.info.hostname, text=f"tasks of {jobs} run on there, unmanaged")
 
+    def predates_restore(self, task: TaskEntry) -> bool:
+        """Whether the cluster was restored from a backup, and the task has run since before that."""
+        if not self._skipped:
+            return False
+        job = self.cluster.frameworks[task.framework_id]
+        return task.launched_us < self.cluster.founded_us or self.cluster.is_held_by_restore(job)
+
     def report_tasks(self, ctx: Context, tasks: Iterable[TaskEntry]) -> None:
         """Tell connected jobs of those `tasks` that have run since before the restore."""
         if not self._skipped:
@@ -109,8 +116,7 @@ class Restores(TermPart):
 
         for task in tasks:
             job = self.cluster.frameworks[task.framework_id]
-            is_older = task.launched_us < self.cluster.founded_us or self.cluster.is_held_by_restore(job)
-            if not (job.job and job.connected and is_older):
+            if not (job.job and job.connected and self.predates_restore(task)):
                 continue
 
             status = known(task, ctx.now_us)

@@ -17,6 +17,7 @@ The rules are those of EASY backfill (Lifka, "The ANL/IBM SP scheduling system",
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from operator import add, attrgetter, sub
 
 from ...protocol.validation.time_limits import FREE_GRACE_MS
@@ -161,6 +162,7 @@ class _StartFinder:
         self._search = search
         self._job = search.job
         self._avoided = avoided
+        self._room_beside_newest: dict[Host, Room] = {}
         self._timeline = Timeline(snapshot, self._end_us)
         for plan in avoided:
             self._timeline.book(Booking(plan.job, self._now_us, NEVER_US, plan.hosts))
@@ -194,7 +196,7 @@ class _StartFinder:
 
         age_us = self._now_us - occupant.since_us
         since_us = occupant.since_us + self._handicap_us(occupant.job)
-        if age_us < JUST_STARTED_US and self._has_passed_elsewhere(host, occupant.job):
+        if age_us < JUST_STARTED_US and self._has_passed(host, occupant.job):
             return DOUBTFUL_US + since_us
         if 2 * age_us <= self._now_us - self._job.waits_since_us:
             return LIKELY_US + since_us
@@ -220,11 +222,39 @@ class _StartFinder:
         tree = self._state.tree
         return tree.sort_key_of(holder) > tree.sort_key_of(job)
 
-    def _has_passed_elsewhere(self, host: Host, holder: QueueEntry) -> bool:
-        """Whether the holder was let onto the host because the plan is on other hosts. If the plan moved there at once,
-        the holder would get the kept room too."""
+    def _has_passed(self, host: Host, holder: QueueEntry) -> bool:
+        """Whether the holder's newest tasks have got room that the plan did not need, on its hosts or on others. If the
+        plan moved into that room at once, later jobs would get the kept room too."""
         previous = self._state.plans.get(self._job)
-        return previous is not None and host not in previous.hosts and self._is_behind(holder)
+        if previous is None or not self._is_behind(holder):
+            return False
+        if host not in previous.hosts:
+            return not self._awaits_own_task
+        if host not in self._room_beside_newest:
+            self._room_beside_newest[host] = self._find_room_beside_newest(host)
+        return not self._room_beside_newest[host].shortfall(previous.hosts[host])
+
+    @cached_property
+    def _awaits_own_task(self) -> bool:
+        """Whether the previous plan needs no more than the room of one of the job's tasks. It then keeps nothing, and
+        must be free to move: a host with a stream of short tasks always has one that has just started."""
+        previous = self._state.plans[self._job]
+        for host, load in previous.hosts.items():
+            if self._state.hosts.get(host.agent_id) is not host:  # it was removed
+                return False
+            own = (occupant for occupant in self._snapshot.view(host).occupants if occupant.job is self._job)
+            if not any(contains(occupant.load.vector, load.vector) for occupant in own):
+                return False
+        return bool(previous.hosts)
+
+    def _find_room_beside_newest(self, host: Host) -> Room:
+        """The host's capacity without what the jobs behind this one have just got."""
+        room = host.capacity(self._job)
+        for occupant in self._snapshot.view(host).occupants:
+            is_new = occupant.kind == "offer" or self._now_us - occupant.since_us < JUST_STARTED_US
+            if is_new and self._is_behind(occupant.job):
+                room -= self._snapshot.usable_load(self._job, host, occupant)
+        return room
 
     def _end_of_offer_us(self, host: Host, holder: QueueEntry) -> int:
         """An offer that is cut to its tasks counts as those tasks. Any other may come back at once. The plan does not
@@ -237,7 +267,7 @@ class _StartFinder:
 
         if pending is not None and pending.time_limit_us:
             return self._now_us + pending.time_limit_us
-        base_us = DOUBTFUL_US if self._has_passed_elsewhere(host, holder) else LIKELY_US
+        base_us = DOUBTFUL_US if self._has_passed(host, holder) else LIKELY_US
         return base_us + self._now_us + self._handicap_us(holder)
 
     def _expected_us(self, time_us: int) -> int:

@@ -121,6 +121,35 @@ def test_a_plan_does_not_follow_the_tasks_that_it_has_just_let_pass() -> None:
     assert sim.breaches() == []
 
 
+@pytest.mark.parametrize("hosts_in_order", [("agent0", "agent1"), ("agent1", "agent0")], ids=str)
+@pytest.mark.parametrize("large_at_s", [32, 34])
+def test_a_plan_does_not_wait_for_a_task_that_it_has_just_let_into_its_spare_room(
+    hosts_in_order: tuple[str, str], large_at_s: int
+) -> None:
+    """The gang is planned on half of each host, and later tasks get a spare cpu of each. Then the awaited tasks become
+    older than half of the gang's wait. The plan must not move to one whole host, and give the kept half away."""
+    sim = hosts("cpus:4", "cpus:4")
+    names = {agent.name: agent.settings.hostname for agent in sim.agents}
+    here, there = ([f"hostname=={names[name]}"] for name in hosts_in_order)
+    sim.play(
+        [
+            batch(0, "fills-there", 20, cpus=4, constraints=there),
+            batch(0, "leaves-first", 20, constraints=here),
+            batch(0, "leaves-next", 21, cpus=3, constraints=here),
+            batch(2, "stays-there", 100, constraints=there),
+            batch(2, "stays-here", 100, constraints=here),
+            batch(3, "awaited", 100, cpus=2, constraints=here),
+            batch(10, "gang", 10, cpus=2, instances=2, gang=True),
+            batch(31.2, "small", 200, instances=2),
+            batch(large_at_s, "large", 300, cpus=2),
+        ]
+    )
+    sim.run(37)
+
+    assert sum(process.command == ("sleep", "200") for process in sim.ledger()) == 2
+    assert not any(process.command == ("sleep", "300") for process in sim.ledger())
+
+
 @pytest.mark.parametrize(("signalled_s", "is_broken"), [(28, False), (NEVER, True)])
 def test_a_task_that_has_passed_a_job_is_in_its_way_unless_it_is_being_killed(
     signalled_s: float, is_broken: bool

@@ -662,4 +662,138 @@ OF_LASTING_FAULTS = (
 )
 """The same for the promises beside a lasting fault, and for readiness."""
 
-PLANTABLE = BUGS | {bug.name: bug for bug in (*OF_RESULTS, *OF_SWEEPS, *OF_PULLS, *OF_INTERFACES, *OF_LASTING_FAULTS)}
+FIRST_CONTACT = (
+    Bug(
+        "leader-ready-at-old-commit",
+        "registry",
+        "A new leader reads the registry before the last term's final writes apply, and forgets or repeats work.",
+        "raft.leader",
+        old="engine.applied_index >= self.first_index",
+        new="engine.applied_index >= min(self.first_index, engine.commit_index)",
+    ),
+    Bug(
+        "restart-forgets-start-time",
+        "agent",
+        "A task that survives its agent's restart is never ended at its time limit.",
+        "actors.agent_parts.update_streams",
+        old="        stream.running_since_us = record.running_since_us\n",
+        new="",
+    ),
+    Bug(
+        "restart-reuses-update-ids",
+        "agent",
+        "After an agent's restart, a task's end reuses the id of its start and is discarded as a duplicate.",
+        "actors.agent_parts.update_streams",
+        old="stream.next_number = record.next_number",
+        new="stream.next_number = len(record.pending)",
+    ),
+    Bug(
+        "recovered-exit-counts-as-absent",
+        "agent",
+        "A task that ends while its agent is down loses its exit status, so finished work runs again.",
+        "actors.agent_parts.recovery",
+        old="            elif recovered is None:\n",
+        new="            elif recovered is None or not (recovered.running or recovered.killed):\n",
+    ),
+    Bug(
+        "expected-agent-answers-gone",
+        "leader",
+        "A new leader calls the tasks of an agent that has not yet returned gone, so they run again or fail.",
+        "actors.master_parts.reconciliation",
+        old="if agent is not None and not agent.registered:",
+        new="if agent is not None and agent.connected and not agent.registered:",
+    ),
+    Bug(
+        "silent-drained-host-is-banned",
+        "leader",
+        "A host that falls silent during an ordinary drain is banned for ever, and its tasks are killed.",
+        "actors.master_parts.membership.agent_failures",
+        old="if agent is None or drain is None or not drain.mark_gone:",
+        new="if agent is None or drain is None:",
+    ),
+    Bug(
+        "elastic-minimum-yields",
+        "planner",
+        "Preemption for a fair share also kills the copies that make up an elastic service's minimum.",
+        "actors.scheduling.preemption.elastic_victims",
+        old="return holding.occupant.subject not in self._unyielding[job]",
+        new="return holding.occupant not in self._unyielding[job]",
+    ),
+    Bug(
+        "preemption-grace-in-wrong-unit",
+        "planner",
+        "Preempted tasks are killed outright long before their grace period ends, and lose their checkpoints.",
+        "actors.sharing.preemption",
+        old="self._tables.settings.preemption_max_grace_ms * 1_000",
+        new="self._tables.settings.preemption_max_grace_ms",
+    ),
+    Bug(
+        "returned-attempt-stays-ready",
+        "jobs",
+        "An instance whose unreachable host returns stays in the queue, and is launched a second time.",
+        "features.jobs.batch.state",
+        old="        group.withdraw(index)\n        group.placement.add(",
+        new="        group.placement.add(",
+    ),
+    Bug(
+        "retry-keeps-awaiting-flag",
+        "jobs",
+        "After a failover, a batch takes a running retry for one that still waits, and runs it again.",
+        "features.jobs.batch.state",
+        old="agent_id=agent_id, awaits_retry=False)",
+        new="agent_id=agent_id)",
+    ),
+    Bug(
+        "restart-forgets-successors",
+        "jobs",
+        "A failover during a rolling update disowns the new copies, so a good update stalls or fails.",
+        "features.jobs.service.copies",
+        old="for holder in (copy, copy.successor):",
+        new="for holder in (copy,):",
+    ),
+    Bug(
+        "cron-submission-id-has-time",
+        "jobs",
+        "A cron run whose submission is slow or interrupted by a failover is submitted and run twice.",
+        "features.jobs.cron",
+        old="run-{self.framework_id}-{run.number}",
+        new="run-{self.framework_id}-{run.number}-{int(self.now_s)}",
+    ),
+    Bug(
+        "stopping-hosts-escape-max",
+        "pools",
+        "A pool starts hosts while those that it stops still exist, and so rents more than its maximum.",
+        "features.pools.lifecycle",
+        old="self.pool.max_hosts - len(state.hosts)",
+        new="self.pool.max_hosts - sum(host.phase != 'stopping' for host in state.hosts)",
+    ),
+    Bug(
+        "no-requeue-runs-twice",
+        "slurm",
+        "A job with --no-requeue runs a second time after its node fails or it is preempted.",
+        "features.slurm.scheduler",
+        old="record.awaits_retry and record.restarts > 0",
+        new="record.awaits_retry and record.attempt > 0",
+    ),
+    Bug(
+        "evicted-call-repeats-unasked",
+        "calls",
+        "A call without retries runs again after a drain or a preemption, and repeats its side effects.",
+        "features.calls.shell.framework",
+        old="status.killed_by in EVICTORS and self.retries > 0",
+        new="status.killed_by in EVICTORS",
+    ),
+    Bug(
+        "revive-of-all-not-remembered",
+        "mesos-api",
+        "A framework that has revived all its roles is suppressed again by a failover, and gets no offers.",
+        "features.mesos_api.scheduler.http_framework",
+        old="else before - named))",
+        new="else before - set(roles)))",
+    ),
+)
+"""Written from the product's code alone, after the drawing of 0.5.0. The search was not tuned on them."""
+
+PLANTABLE = BUGS | {
+    bug.name: bug for bug in (*FIRST_CONTACT, *OF_RESULTS, *OF_SWEEPS, *OF_PULLS, *OF_INTERFACES, *OF_LASTING_FAULTS)
+}

@@ -152,7 +152,8 @@ def _found_cluster(state: RegistryState, command: FoundCluster) -> Applied:
 
 def _change_members(state: RegistryState, cluster: ClusterRecord, command: ChangeMembers) -> Applied:
     """Never refuses, because the list has been in force since it entered the log."""
-    before = {member.storage_id: member for member in state.members.values()}
+    # Sorted, because a master that has loaded a snapshot has the members in another order.
+    before = {member.storage_id: member for _, member in sorted(state.members.items())}
     members = [
         replace(before.pop(disk), name=name) if disk in before else MemberRecord(name, disk, command.now_us)
         for name, disk in command.members

@@ -348,6 +348,15 @@ def test_a_lasting_host_is_forgotten_neither_with_time_nor_for_room() -> None:
     assert done(apply(s, UpdateAgent(S0, INFO, 4))).agent_id == S0
 
 
+def test_removed_masters_are_listed_alike_after_a_snapshot() -> None:
+    s = state()
+    apply(s, ChangeMembers((("z:1", "1"), ("y:1", "2"), ("x:1", "3")), 1))
+    loaded = RegistryState.load(s.records())
+    change = ChangeMembers((("x:1", "3"),), 2)
+
+    assert apply(s, change) == apply(loaded, change)
+
+
 def test_collection_forgets_old_inactive_records() -> None:
     s = state()
     for n in range(3):

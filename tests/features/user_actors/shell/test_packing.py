@@ -44,7 +44,7 @@ class UsesRef(mesos_actor.Actor):
 
 with mesos_actor.InProcessCluster() as cluster:
     good = cluster.spawn(Good)
-    archive = OwnModules().archive()[0].read(0, 1 << 20)
+    archive = OwnModules().archive()[0]
     code = msgspec.msgpack.decode(pack(Good, archive))
     if sys.argv[1] == "0.4.0":
         code["archive"] = archive

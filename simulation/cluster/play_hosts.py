@@ -115,6 +115,7 @@ class Hosts:
         def watch(agent: SimAgent) -> None:
             def switch_off(_kind: str) -> None:
                 agent.host.gone = True
+                agent.host.retired = True  # or the end of the fault would start the agent again
                 self._sim.world.schedule.after(0, lambda: agent.crash(machine=True))
 
             if agent.settings.ephemeral:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from .facts import Facts, Instance
 from .files import BatchFile, Group, ServiceFile, split_condition
-from .needs import host_of_mounts, host_of_volume, may_lack_needs
+from .needs import host_of_mounts, host_of_volume, may_be_refused, may_lack_needs
 from .outages import RECOVERY_S
 from .record import EndedBy, Job, Process
 from .room import Request
@@ -70,7 +70,8 @@ def may_have_failed(facts: Facts, job: Job, time_s: float, besides: Process | No
 
 
 def possible_failures(facts: Facts, job: Job, time_s: float, besides: Process | None = None) -> Iterator[Instance]:
-    """Yield the instances in the ledger for which `may_have_failed` holds, in any order."""
+    """Yield the instances that may have been refused, or have failed by the ledger, in any order."""
+    yield from _possible_refusals(facts, job)
     for instance in {facts.instance_of[process] for process in facts.of_job[job] if not process.has_succeeded}:
         (group, *_) = facts.groups(job, instance.group, 0, 0)
         peers = facts.of_group(job, group) if group.gang else facts.attempts[instance]
@@ -84,6 +85,14 @@ def possible_failures(facts: Facts, job: Job, time_s: float, besides: Process | 
         lost_hosts = {attempt.host for attempt in lost}
         if failures > group.retries or 0 < group.max_agent_losses <= len(lost_hosts):
             yield instance
+
+
+def _possible_refusals(facts: Facts, job: Job) -> Iterator[Instance]:
+    """Yield the instances that never start, and whose file gives a reason for that."""
+    for group in job.file.task if isinstance(job.file, BatchFile) else ():
+        if may_be_refused(facts, job, group):
+            started = {process.index for process in facts.of_group(job, group)}
+            yield from (Instance(job, group.name, index) for index in group.chosen - started)
 
 
 def _is_stopped_in_order(facts: Facts, process: Process) -> bool:

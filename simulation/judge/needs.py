@@ -9,14 +9,25 @@ from .record import Job
 
 def may_lack_needs(facts: Facts, job: Job, shape: Shape, time_s: float) -> bool:
     """Whether a task may be waiting for one of these, or may have failed for want of one. Neither is in the ledger."""
+    if _may_lack_secret_or_volume(facts, job, shape, time_s):
+        return True
+    return bool(shape.container) and _may_lack_image(facts, job, time_s)
+
+
+def may_be_refused(facts: Facts, job: Job, group: Group) -> bool:
+    """Whether the group's tasks may fail before their start, on a healthy host too."""
+    if facts.record.has_teams and group.has_tiny_helper:
+        return True  # by Exemption.LAUNCH_IS_REFUSED
+    return _may_lack_secret_or_volume(facts, job, group, job.submitted_s)
+
+
+def _may_lack_secret_or_volume(facts: Facts, job: Job, shape: Shape, time_s: float) -> bool:
     if not all(_has_secret(facts, job, name) for name in (*shape.secrets, *shape.secret_env.values())):
         return True
 
     # A service waits for a volume that does not exist yet, and a batch fails.
     needed_s = job.submitted_s if isinstance(shape, Group) else time_s
-    if shape.mounts and not host_of_mounts(facts, job, shape, needed_s):
-        return True
-    return bool(shape.container) and _may_lack_image(facts, job, time_s)
+    return bool(shape.mounts) and not host_of_mounts(facts, job, shape, needed_s)
 
 
 def _has_secret(facts: Facts, job: Job, name: str) -> bool:

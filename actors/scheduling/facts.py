@@ -20,8 +20,9 @@ class Occupant(msgspec.Struct, eq=False):
     """Something that holds room on a host."""
 
     job: QueueEntry
-    kind: Literal["task", "executor", "offer", "kept"]
-    """A task includes its sidecars. `kept` is the room of a service's copy that is down (kept_rooms.py)."""
+    kind: Literal["task", "executor", "offer", "kept", "claim"]
+    """A task includes its sidecars. `kept` is the room of a service's copy that is down (kept_rooms.py).
+    `claim` is the room for which a job has preempted; only a timeline has those, and no quota counts them."""
     resources: Resources
     load: Load
     since_us: int = 0

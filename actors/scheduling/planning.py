@@ -184,6 +184,8 @@ class _StartFinder:
     def _end_us(self, host: Host, occupant: Occupant) -> int:
         if occupant.kind == "offer":
             return self._end_of_offer_us(host, occupant.job)
+        if occupant.kind == "claim":
+            return self._end_of_claim_us(occupant.job)
         if occupant.kind == "kept":
             return self._now_us if self._state.kept.is_due(self._job, host, occupant.job) else NEVER_US
         if occupant.runs_until_stopped and not occupant.is_preempted:
@@ -270,6 +272,15 @@ class _StartFinder:
         base_us = DOUBTFUL_US if self._has_passed(host, holder) else LIKELY_US
         return base_us + self._now_us + self._handicap_us(holder)
 
+    def _end_of_claim_us(self, holder: QueueEntry) -> int:
+        """A batch's claim ends with the tasks that it is for. Without that end, a job that needs the host would have no
+        plan during the preemption, and later jobs would get the rest of the victims' room."""
+        if not holder.preferences.is_queued:
+            return NEVER_US
+        if holder.pending is not None and holder.pending.time_limit_us:
+            return self._now_us + holder.pending.time_limit_us
+        return DOUBTFUL_US + self._now_us + self._handicap_us(holder)
+
     def _expected_us(self, time_us: int) -> int:
         """A task without a limit is expected to run for as long again as it has run. (Harchol-Balter and Downey,
         "Exploiting process lifetime distributions for dynamic load balancing", 1997)"""
@@ -338,7 +349,8 @@ class _StartFinder:
         a role at its limit must not take even more from the others."""
         size = self._unreserved_size(plan)
         profiles = (self._timeline.profile(self._job, host) for host in active_hosts)
-        releases = sorted((release for profile in profiles for release in profile.releases), key=attrgetter("time_us"))
+        releases = [release for profile in profiles for release in profile.releases if release.occupant.kind != "claim"]
+        releases.sort(key=attrgetter("time_us"))
 
         whole_size = tuple(map(sum, zip(*(load.vector for load in plan.hosts.values()), strict=True)))
         found_us = self._find_quota_room(size, whole_size or size, releases)

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from .facts import Occupant
 from .fit import fit, orders_to_try
-from .host import Host
+from .host import NOTHING, Host
 from .queue.nodes import QueueEntry
 from .queue.quota_book import UNLIMITED, QuotaAccount
 from .request import NEVER_US, Need, Peers, Window
@@ -160,12 +160,13 @@ class Timeline:
         view = self._snapshot.view(host)
         self._snapshot.work += 1 + len(view.occupants)
         last_room = host.capacity(job)
-        if view.claim is not None and view.claim.job is not job:
-            last_room -= view.claim.load
+        loads = [(occupant, self._snapshot.usable_load(job, host, occupant)) for occupant in view.occupants]
+        claim = view.claim
+        if claim is not None and claim.job is not job:
+            loads.append((Occupant(claim.job, "claim", NOTHING, claim.load, self._now_us), claim.load))
 
         releases = []
-        for occupant in view.occupants:
-            load = self._snapshot.usable_load(job, host, occupant)
+        for occupant, load in loads:
             time_us = self._end_rule(host, occupant)
             if time_us >= NEVER_US:
                 last_room -= load

@@ -1,7 +1,7 @@
 """One allocation run: assigns free resources to jobs, in this order.
 
 1. The copies of services that are due to start in their own room (kept_rooms.py).
-2. On a host with a claim, the job that has preempted there.
+2. On a host with a claim, the job that has preempted there. For other hosts, a batch awaits its usual turn.
 3. The roles below their guarantee.
 4. The replacements of services' copies.
 5. The jobs with a firm planned start (backfill.py), and then the overdue ones.
@@ -178,6 +178,8 @@ class _Turn(NamedTuple):
 
     job: QueueEntry
     is_for_replacements: bool = False
+    is_for_claims: bool = False
+    """Whether the turn is good only for the hosts that the job has claimed."""
 
 
 class _Run:
@@ -196,6 +198,8 @@ class _Run:
         self._failed: set[str] = set()
         """The signatures of the searches that have found nothing."""
         self._unplaced_replacements: set[QueueEntry] = set()
+        self._beyond_claims: set[QueueEntry] = set()
+        """The jobs whose next offer needs a host that they have not claimed."""
         self._served_priorities: set[tuple[Hashable, int]] = set()
         """The priority groups, each with a priority above which nothing fits."""
         self._blocked_ahead: dict[QueueEntry, int] = {}
@@ -304,6 +308,8 @@ class _Run:
                     parts = self._all_of(job, host)
                 elif turn.is_for_replacements and job is turn.job:
                     parts = self._search_replacements(job, job.pending)
+                elif turn.is_for_claims and job is turn.job:
+                    parts = self._search_claimed(job, job.pending)
                 else:
                     parts = self._search(job, job.pending)
                 self._backfill.end_search(is_served=bool(parts))
@@ -360,6 +366,19 @@ class _Run:
             self._backfill.blocked.append(job)
         return parts
 
+    def _search_claimed(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
+        """The offers for declared demand, if all are of hosts that the job has claimed. The free room of another host
+        may be kept for a job whose turn has not come yet."""
+        if job in self._beyond_claims:
+            return []
+
+        parts = self._search(job, pending)
+        claims = (self.state.claims.get(part.host) for part in parts)
+        if all(claim is not None and claim.job is job for claim in claims):
+            return parts
+        self._beyond_claims.add(job)
+        return []
+
     def _search(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
         """The offers for declared demand."""
         signature = self.state.search_signature(job)
@@ -403,7 +422,7 @@ class _Run:
         state = self.state
         claim = state.claims.get(host)
         if claim is not None and claim.job.sort_key is not None:
-            yield _Turn(claim.job, claim.job in state.replacing)
+            yield _Turn(claim.job, claim.job in state.replacing, is_for_claims=claim.job.preferences.is_queued)
 
         roles = _UNRESERVED if host.is_plain else host.free.roles()
         has_unreserved = host.is_plain or ("*" in roles and state.is_allocatable(host.unreserved_vector()))

@@ -166,3 +166,39 @@ def test_a_task_that_has_passed_a_job_is_in_its_way_unless_it_is_being_killed(
     breaches = judge(replace(record, processes=[old, new, earlier, later]))
 
     assert any(breach.promise is Promise.TURNS_ARE_KEPT for breach in breaches) == is_broken
+
+
+@pytest.mark.parametrize("grace_s", [0, 5])
+@pytest.mark.parametrize("time_limit_s", [0, 40])
+def test_a_job_keeps_its_planned_start_while_a_batch_preempts_on_its_host(grace_s: int, time_limit_s: int) -> None:
+    """The urgent batch needs only a part of its victim's room. The rest is kept for the large job."""
+    sim = hosts("cpus:4")
+    sim.play(
+        [
+            batch(0, "large", 100, cpus=4, instances=2, kill_grace=grace_s, command=command(100, ignores_term=True)),
+            batch(4, "later", 200),
+            batch(20, "urgent", 30, priority=1, time_limit=time_limit_s),
+        ]
+    )
+    sim.run(80)
+
+    assert [process.command[1] for process in sim.ledger()] == ["100", "30", "100"]
+    assert sim.breaches() == []
+
+
+@pytest.mark.parametrize("is_gang", [True, False])
+def test_a_batch_that_preempts_on_one_host_does_not_get_the_room_that_is_kept_on_another(is_gang: bool) -> None:
+    sim = hosts("cpus:4", "cpus:4")
+    here, there = ([f"hostname=={agent.settings.hostname}"] for agent in sim.agents)
+    sim.play(
+        [
+            batch(0, "awaited", 60, constraints=here),
+            batch(0, "victim", 100, cpus=3, priority=-1, constraints=there),
+            batch(5, "large", 10, cpus=4, constraints=here),
+            batch(20, "later", 200, instances=3, gang=is_gang),
+        ]
+    )
+    sim.run(50)
+
+    assert [process.host for process in sim.ledger() if process.command == ("sleep", "200")] == ["agent1"] * 3
+    assert sim.breaches() == []

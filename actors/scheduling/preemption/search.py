@@ -96,6 +96,7 @@ class PreemptionSearch:
         self._elastic = ElasticTasks(self._snapshot, min_age_us)
         self._ranges = state.priority_ranges()
         self._max_work = WORK_PER_PASS
+        self._lapsed: dict[PlannedStart, bool] = {}
 
     @property
     def has_work_left(self) -> bool:
@@ -387,6 +388,7 @@ class PreemptionSearch:
 
         firm = [other for other in state.firm if other in state.plans and not state.outranks(job, other)]
         plans = [state.plans[other] for other in firm if with_elastic or not other.is_elastic]
+        plans = [plan for plan in plans if not self._has_lapsed(plan)]
         if job.preferences.is_queued:
             plans += self._plan_jobs_ahead(job)
 
@@ -394,6 +396,22 @@ class PreemptionSearch:
             later = list(state.firm)[list(state.firm).index(job) :]
             plans = [plan for plan in plans if plan.job not in later or plan.job.parent is job.parent]
         return [plan for plan in plans if plan.binds(job, self._snapshot.now_us) and not _is_behind(plan.job, job)]
+
+    def _has_lapsed(self, plan: PlannedStart) -> bool:
+        """Whether the plan's time has passed, and waiting no longer helps its job, as when a service has got the room.
+        Offers renew no plan while nothing is free, so such a plan would bar preemptions for ever."""
+        state = self._state
+        now_us = self._snapshot.now_us
+        if plan.start_us >= now_us:
+            return False
+
+        if plan not in self._lapsed:
+            hosts = list(state.hosts.values())
+            are_hosts_read = state.readings.refresh(state.facts, hosts, now_us)
+            snapshot = Snapshot(state, now_us)
+            self._lapsed[plan] = are_hosts_read and Planner(hosts, state.overdue).plan(snapshot, plan.job) is None
+            self._max_work -= snapshot.work
+        return self._lapsed[plan]
 
     def _plan_jobs_ahead(self, job: QueueEntry) -> list[PlannedStart]:
         """Offers make no plans while nothing is free, so those for the earlier jobs of the queue are made here."""

@@ -202,3 +202,22 @@ def test_a_batch_that_preempts_on_one_host_does_not_get_the_room_that_is_kept_on
 
     assert [process.host for process in sim.ledger() if process.command == ("sleep", "200")] == ["agent1"] * 3
     assert sim.breaches() == []
+
+
+def test_a_plan_whose_room_a_service_has_got_does_not_bar_preemptions_for_ever() -> None:
+    """When the urgent batch ends, the service fills the cluster again, so no offer renews the large job's plan."""
+    sim = hosts("cpus:6")
+    sim.play(
+        [
+            workload.SetLoad(0, 100),
+            service(0, "base", cpus=3, priority=2),
+            service(0, "web", ports=1, scale={"min": 2, "max": 20, "http": "/"}),
+            batch(20, "urgent", 30, instances=2, gang=True, priority=1),
+            batch(25, "large", 10, cpus=2),
+            batch(27, "small", 200),
+        ]
+    )
+    sim.run(80)
+
+    assert any(process.command == ("sleep", "200") for process in sim.ledger())
+    assert sim.breaches() == []

@@ -51,14 +51,14 @@ def missed(known: Sequence[Change], told: Sequence[Change]) -> Sequence[Change]:
     return told[1:]
 
 
-def complete(history: list[Change], time_us: int, state: str, reason: str, message: str) -> None:
-    """Replace the shortened text of a change with the full text, or add the change if it is missing."""
+def complete(history: list[Change], state: str, reason: str, message: str) -> bool:
+    """Replace the shortened text of a change with the full text. Returns whether the history has the change."""
     for at in range(len(history) - 1, -1, -1):
         at_us, known, why, text = history[at]
         if (known, why) == (state, reason) and message.startswith(text):
             history[at] = (at_us, state, reason, message[:MAX_TEXT])
-            return
-    note(history, time_us, state, reason, message)
+            return True
+    return False
 
 
 def with_killer(message: str, principal: str) -> str:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.membership.history import RECALL_AGAIN_US, RECALLS_A_TICK
 from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.actors.task_history import BRIEF_TEXT
+from mesos_actor.actors.task_history import BRIEF_TEXT, brief
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, FrameworkId, UpdateId
 from mesos_actor.protocol.messages.agents import Pong, RecalledTasks, RecallTasks, RegisterAgent
 from mesos_actor.protocol.messages.scheduler import Teardown, Update
@@ -115,6 +115,31 @@ def test_how_a_task_ended_is_known_as_soon_as_its_agent_is_back_and_is_told_once
     (why,) = world.ask("why", task_id="t")
     told = [(step["state"], step["message"]) for step in why["history"] if step["state"] != "UNREACHABLE"]
     assert told == [("STAGING", ""), ("RUNNING", ""), ("FAILED", LONG)]
+
+
+@pytest.mark.parametrize("state", [TaskState.RUNNING, TaskState.FAILED])
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_updates_that_a_registration_left_out_do_not_hide_the_newest(state: TaskState, has_new_leader: bool) -> None:
+    """A registration has only the last few changes of a task, and the updates of all changes follow."""
+    world = World()
+    framework, agent_id = world.run()
+    world.lose_link("tcp://a:1")
+    world.advance(700_000)
+    if has_new_leader:
+        world.start()
+        world.framework(framework_id=framework)
+    changes = [(world.now_us, "RUNNING", "", f"Health check failed ({count} of 9)") for count in range(1, 6)]
+    changes.append((world.now_us, state, "", "the newest"))
+    history = brief([(world.now_us, "STAGING", "", ""), *changes])
+    task = report(framework, state=state, update_id=UpdateId("t.c:6"), history=history)
+    world.agent(agent_id=agent_id, tasks=[task])
+
+    for number, (_, then, _, text) in enumerate(changes, start=1):
+        status = replace(status_of("t", TaskState(then), agent_id, number), message=text)
+        world.deliver("tcp://a:1/agent", Update(framework, status, state))
+
+    (row,) = world.ask("tasks", task_id="t")
+    assert (row["state"], row["message"]) == (state, "the newest")
 
 
 def test_an_agents_times_are_converted_to_the_leaders_clock() -> None:

@@ -84,6 +84,10 @@ from .sharing.oversubscription import Oversubscription
 
 GC_TIMER = "gc"
 END_TIMER = "end"
+SYNCS_TIMER = "syncs-before-registration"
+SYNC_POLL_US = 50_000
+SYNC_POLLS = 40
+"""A slow disk delays the registration by two seconds at most."""
 RECOVERY = "recovery"
 """The condition of an agent that has not recovered its containers yet."""
 END_POLL_US = 500_000
@@ -191,6 +195,7 @@ class Agent(Actor):
         self._slow_containers: dict[str, tuple[SlowContainer, ...]] = {}
         self._shutdown_text = ""
         self._polls_left = 0
+        self._sync_polls_left = SYNC_POLLS
         for create in extensions:
             self.extensions.add(create(self))
 
@@ -287,8 +292,28 @@ class Agent(Actor):
                 self.registration.find_leader(ctx, at_once=False)
             self.conditions.clear(ctx, RECOVERY)
             self.health.declare_held_gpus(ctx)
-            if not self.registration.connected:
+            if self.registration.is_searching:
                 self.registration.find_leader(ctx, at_once=True)
+            else:
+                self.register_after_syncs(ctx)
+
+    @timer(SYNCS_TIMER)
+    def register_after_syncs(self, ctx: Context, _rest: str = "") -> None:
+        """Register for the first time since the restart, after a short wait for the recovered successes of queues.
+
+        A task counts as running until its files are synced, so a new leader would count a queue's slot several times.
+        """
+        if self.registration.connected or self.registration.is_searching:
+            return
+
+        live = [run for run in self.workload.runs() if not run.stream.terminal]
+        has_queue = any(run.task.queued for run in live)
+        is_syncing = any(self.syncs.is_syncing(run.container_id) for run in live)
+        if has_queue and is_syncing and self._sync_polls_left > 0:
+            self._sync_polls_left -= 1
+            ctx.set_timer(SYNCS_TIMER, SYNC_POLL_US)
+        else:
+            self.registration.find_leader(ctx, at_once=True)
 
     @timer(RECOVER_TIMER)
     def on_recover_timer(self, ctx: Context, _rest: str) -> None:

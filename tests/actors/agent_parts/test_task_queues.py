@@ -334,3 +334,39 @@ def test_queued_tasks_count_towards_the_agents_max_tasks() -> None:
     sim, owner = begun(queue(*[SHORT] * 5), agent={"max_tasks": 3})
 
     assert ends(sim, owner) == ["FINISHED"] * 3 + ["DROPPED"] * 2
+
+
+def restarted_with_unsaved_ends(last: str, file_sync_us: int) -> tuple[SimCluster, Killer]:
+    """Agent and master have crashed after three tasks had started in one slot, and before any end was persisted."""
+    sim, owner = begun(queue(SHORT, SHORT, last), settings=WorldSettings(sync_us=200_000))
+    machine = sim.agents[0]
+    sim.until(lambda: any(name.startswith("t2.") for name in machine.running()))
+    machine.crash()
+    sim.master.crash()
+    sim.master.start()
+    sim.run(2)
+    machine.survivors.file_sync_us = file_sync_us
+    machine.start()
+    return sim, owner
+
+
+@pytest.mark.parametrize(("last", "state"), [(SHORT, "FINISHED"), ("sleep 999", "RUNNING")])
+def test_a_new_leader_counts_one_task_of_a_queue_whose_successes_are_synced_again(last: str, state: str) -> None:
+    sim, owner = restarted_with_unsaved_ends(last, file_sync_us=1_000_000)
+
+    assert ends(sim, owner, 20) == ["FINISHED", "FINISHED", state]
+
+
+def test_a_sync_that_hangs_does_not_keep_a_restarted_agent_from_registering() -> None:
+    sim, _ = begun(queue(SHORT, "sleep 0.5"))
+    machine = sim.agents[0]
+    sim.run(0.3)
+    machine.crash()
+    sim.run(1)
+    machine.survivors.file_sync_us = 999_000_000
+    machine.start()
+
+    sim.run(1)
+    assert not machine.actor.registration.connected
+    sim.run(2)
+    assert machine.actor.registration.connected

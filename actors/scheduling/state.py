@@ -403,12 +403,18 @@ class SchedulingState:
 
     def _cut_to_quota(self, job: QueueEntry, account: QuotaAccount, bundle: Bundle) -> Bundle | None:
         """A replacement goes before the queue and its plans. Without the claims of higher priorities, a preempted copy
-        would take back the quota that it has just freed, and be preempted again for ever."""
-        if not self.claims or job not in self.replacing:
+        would take back the quota that it has just freed, and be preempted again for ever. Other jobs yield only to
+        preemptions that are short of quota, which have victims on a host where they claim nothing."""
+        if not self.claims or not (self.prioritized or job in self.replacing):
             return within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees)
 
+        claims = list(self.claims.values())
+        if job not in self.replacing:
+            short_of_quota = {claim.job for claim in claims if not (claim.is_used or any(claim.load.vector))}
+            claims = [claim for claim in claims if claim.job in short_of_quota]
+
         with ExitStack() as charges:
-            for claim in self.claims.values():
+            for claim in claims:
                 if claim.job.account is not None and self.outranks(claim.job, job):
                     claim.job.account.charge(claim.load.vector)
                     charges.callback(claim.job.account.charge, claim.load.vector, -1)

@@ -221,3 +221,22 @@ def test_a_plan_whose_room_a_service_has_got_does_not_bar_preemptions_for_ever()
 
     assert any(process.command == ("sleep", "200") for process in sim.ledger())
     assert sim.breaches() == []
+
+
+@pytest.mark.parametrize("cpus", [("cpus:2", "cpus:4"), ("cpus:4", "cpus:2")])
+def test_a_waiting_copy_does_not_take_the_quota_that_a_preemption_has_freed(cpus: tuple[str, str]) -> None:
+    """The copy on the small host ends only for the quota, and the third copy has been waiting for its port."""
+    sim = hosts(*cpus)
+    sim.play(
+        [
+            workload.SetQuota(0, "a", guarantee_cpus=2, limit_cpus=0),
+            workload.SetQuota(0, "b", guarantee_cpus=2, limit_cpus=0),
+            service(1, "web", role="a", instances=3, ports={"http": 1_050}),
+            batch(20, "urgent", 15, role="a", cpus=4, priority=2),
+        ]
+    )
+    sim.run(28)
+    assert runs_of(sim, "t.")
+
+    sim.run(50)
+    assert sim.breaches() == []

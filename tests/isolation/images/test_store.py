@@ -106,7 +106,9 @@ def test_plan_and_copy(store: ImageStore, tmp_path: Path) -> None:
     plan = store.hold(image.image_id, "c.1")
 
     assert plan is not None
-    assert plan.lower == ("s/2", "s/1")
+    # Layers are unpacked side by side, and numbered as they are completed.
+    assert sorted(plan.lower) == ["s/1", "s/2"]
+    assert Path(plan.store, plan.lower[0], "b").read_bytes() == b"3"
     assert plan.why_copy() is None
     copy_rootfs(plan, str(tmp_path / "root"))
     assert tree_of(tmp_path / "root") == {"b": ("file", 0o644, b"3", "b")}

@@ -51,6 +51,7 @@ from ...jobs.specs.placeholders import PLACEHOLDER
 from ...jobs.summary import AGAIN_LABEL, instance_of, is_over
 from .copying import copy_files, copy_out
 from .kept_files import find_removals, report_fetched
+from .partial_copies import PREFIX, incomplete_origin, marked_incomplete
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
@@ -108,6 +109,11 @@ class AttemptOutput(NamedTuple):
     def instance(self) -> str:
         """`GROUP.INDEX`."""
         return instance_of(self.task["task_id"])
+
+    @property
+    def origin(self) -> str:
+        """Tells this part from those of all other tasks."""
+        return f"{self.task['framework_id']} {self.receipt}"
 
 
 def declared_parts(
@@ -377,28 +383,43 @@ class _Fetcher:
 
         marker = directory / self._files.plan.marker
         is_newer = _is_newer(path, _ended_s(last.task), marker)
-        if not is_newer or (path.is_dir() and not await _is_lost(self._client, last)):
-            await _fetch_attempts(self._client, parts, receipts, path, directory, self._silent_agents)
+        if not is_newer or _incomplete_origin(path) or (path.is_dir() and not await _is_lost(self._client, last)):
+            await self._fetch_to(path, parts, receipts, directory)
         with _writing(), contextlib.suppress(FileNotFoundError):  # another `wait` has removed the marker
             (marker / last.receipt).touch()
 
     async def _fetch_copy(self, path: Path, parts: list[AttemptOutput], output_dir: Path) -> None:
         """The job's owner has chosen the names, so no file is replaced unless it is this job's own."""
-        if os.path.lexists(path):
+        if path.name.casefold().startswith(PREFIX):  # such a file could mark another folder as this job's own
+            raise MesosActorError(f"a name that begins with {PREFIX} is reserved; see: mesos-actor files cp")
+
+        if os.path.lexists(path) and _incomplete_origin(path) != parts[-1].origin:
             if not self._has_ended or await self._has_content(path, parts, output_dir):
                 return
             if not await self._is_outdated(path, output_dir):
                 raise MesosActorError("another file has this name; remove that file, or choose another --output-dir")
 
         try:
-            await _fetch_attempts(self._client, parts, set(), path, output_dir, self._silent_agents)
+            await self._fetch_to(path, parts, set(), output_dir)
         except MesosActorError:
             if self._files.is_here(parts[-1]):  # a log with a gap is kept, but must not pass for the whole log
                 os.utime(path)
             raise
 
+    async def _fetch_to(self, path: Path, parts: list[AttemptOutput], written: set[str], within: Path) -> None:
+        last = parts[-1]
+        if not last.source:
+            await _fetch_attempts(self._client, parts, written, path, within, self._silent_agents)
+            return
+
+        _make_parent(path, within)
+        with _writing(), marked_incomplete(path, last.origin):  # a declared file may be a folder
+            await _fetch_attempts(self._client, parts, written, path, within, self._silent_agents)
+
     async def _is_outdated(self, path: Path, output_dir: Path) -> bool:
         for files, parts in self._outdated.get(path, ()):
+            if _incomplete_origin(path) == parts[-1].origin:
+                return True
             with contextlib.suppress(NotFound):  # nothing is left to compare the file with
                 if files.is_here(parts[-1]) or await self._has_content(path, parts, output_dir):
                     return True
@@ -433,6 +454,11 @@ class _Fetcher:
                 shutil.rmtree(marker.rename(f"{marker}.done"))  # so that no other `wait` sees a part of the receipts
         if len(markers) == len(files.receipts):
             await report_fetched(self._client, (part.task for part in (*files.parts, *files.outdated)))
+
+
+def _incomplete_origin(path: Path) -> str:
+    with _writing():
+        return incomplete_origin(path)
 
 
 def _contains(path: Path, fetched: Path) -> bool:

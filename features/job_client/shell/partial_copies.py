@@ -2,6 +2,9 @@
 
 An interrupted copy leaves two hidden files: `.mesos-actor-KEY.part`, and a journal that says which version of which
 source that file and each finished one came from. The journal holds only digests, never a path to act on.
+
+A folder has its name from the start. So `wait`, which must not take half a folder for a result, keeps the file
+`.mesos-actor-KEY.incomplete` beside the folder until the folder is whole.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import fcntl
 import hashlib
 import os
 import stat
+from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
@@ -58,6 +62,35 @@ def _journal_path(folder: Path, name: str) -> Path:
 def is_unfinished_copy(folder: Path, source: str) -> bool:
     """Whether a copy of the folder `source` was begun as `folder`. Raises OSError."""
     return _is_own(_describe(_journal_path(folder, tree_name(source))))
+
+
+def _mark_path(target: Path) -> Path:
+    return target.parent / f"{PREFIX}{_digest(target.name)}.incomplete"
+
+
+@contextlib.contextmanager
+def marked_incomplete(target: Path, origin: str) -> Iterator[None]:
+    """Mark `target` while the block copies to it from `origin`. If the block fails, a folder stays marked. Raises
+    OSError."""
+    mark = _mark_path(target)
+    mark.unlink(missing_ok=True)
+    with contextlib.suppress(FileExistsError), mark.open("x") as file:  # another `wait` copies it too
+        file.write(origin)
+    try:
+        yield
+    except BaseException:
+        if not target.is_dir():
+            mark.unlink(missing_ok=True)
+        raise
+    mark.unlink(missing_ok=True)
+
+
+def incomplete_origin(target: Path) -> str:
+    """Return the origin of a folder that this user has left marked; empty for any other path. Raises OSError."""
+    mark = _mark_path(target)
+    if not target.is_dir() or not _is_own(_describe(mark)):
+        return ""
+    return mark.read_text(errors="replace")
 
 
 class Journal:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 from pathlib import Path
@@ -12,9 +13,10 @@ import pytest
 
 from mesos_actor.features.job_client.shell import output_files
 from mesos_actor.features.jobs.summary import AGAIN_LABEL
-from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, Unavailable
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.protocol.rows import JsonObject
+from mesos_actor.runtime.agent_client import ResultLost, SandboxClient
 from mesos_actor.runtime.client import Client
 
 END_US = 4_000_000_000 * 10**6
@@ -226,3 +228,85 @@ def test_items_come_from_the_label_or_the_marker_and_lead_nowhere_else(cluster: 
     cluster.plan = {"items": None}
     (cluster.marker / "batch").write_text('f\n{"t": ["a.csv"]}')
     assert cluster.fetch("{.}") and cluster.files() == {"a": "t.0"}
+
+
+class Folder:
+    """The task's result is a folder with two files. With a `fault`, its copy ends after the first."""
+
+    def __init__(self, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.fault: BaseException | None = None
+        self.is_lost = False
+        self.cluster = cluster
+        cluster.tasks = [task("t.0") | {"updated_us": 10**6}]
+        cluster.plan = {"groups": {"t": ["", "", 1]}, "fetched": {"t": [["model", f"{cluster.directory}/model"]]}}
+        monkeypatch.setattr(output_files, "copy_out", self.copy)
+        monkeypatch.setattr(SandboxClient, "entries", self.check_kept)
+        os.utime(cluster.marker / "batch", (0, 0))
+
+    async def check_kept(self, *_path: object) -> None:
+        if self.is_lost:
+            raise ResultLost("its host has left")
+
+    async def copy(self, _sandbox: object, _source: str, destination: str, is_exact: bool) -> None:
+        await self.check_kept()
+        Path(destination).mkdir(exist_ok=True)
+        Path(destination, "first").touch()
+        if self.fault is not None:
+            raise self.fault
+        Path(destination, "second").touch()
+
+    def fetch_half(self, fault: BaseException, to: Path | None) -> None:
+        self.fault = fault
+        with contextlib.suppress(KeyboardInterrupt):
+            assert not self.cluster.fetch(to=to)
+        self.fault = None
+
+
+FAULTS = [Unavailable("the agent did not answer"), MesosActorError("1 entry could not be read"), KeyboardInterrupt()]
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_a_repeated_wait_completes_half_a_folder(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, fault: BaseException, is_copy: bool
+) -> None:
+    to = tmp_path / "copy" if is_copy else None
+    Folder(cluster, monkeypatch).fetch_half(fault, to)
+
+    assert cluster.fetch(to=to)
+    assert sorted(path.name for path in (to or cluster.directory).rglob("*")) == ["first", "model", "second"]
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_half_a_folder_never_passes_for_a_lost_result(
+    cluster: Cluster,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+    caplog: pytest.LogCaptureFixture,
+    fault: BaseException,
+    is_copy: bool,
+) -> None:
+    to = tmp_path / "copy" if is_copy else None
+    folder = Folder(cluster, monkeypatch)
+    folder.fetch_half(fault, to)
+    folder.is_lost = True
+
+    assert not cluster.fetch(to=to)
+    assert "submit --again" in caplog.text
+
+
+def test_half_a_folder_is_completed_by_its_own_job_alone(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    Folder(cluster, monkeypatch).fetch_half(FAULTS[0], tmp_path)
+    cluster.tasks[0]["framework_id"] = "other"
+
+    assert not cluster.fetch(framework_id="other", to=tmp_path)
+    assert "another file has this name" in caplog.text
+    assert not (tmp_path / "model/second").exists()
+
+
+def test_a_job_cannot_claim_a_folder_by_a_file_of_its_own(cluster: Cluster, tmp_path: Path) -> None:
+    assert not cluster.fetch(".mesos-actor-0.incomplete", to=tmp_path)
+    assert cluster.copied == []

@@ -262,7 +262,7 @@ def read_history(cluster: Connection, query: QueryHistory, most: int, take: Call
 
 def _export(cluster: Connection, query: QueryHistory, most: int, target: str) -> None:
     from ...features.history.shell.export import exporting
-    from ...features.history.shell.store import column_types
+    from ...features.history.shell.queries import column_types
 
     sizes: list[int] = []
     with exporting(target, column_types(query)) as write:

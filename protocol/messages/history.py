@@ -187,7 +187,7 @@ class HistoryConfirmed(Message, frozen=True):
 
 
 class QueryHistory(Message, frozen=True):
-    """Reads the history; see features/history/shell/store.py. Answer: QueryResult, or Refused."""
+    """Reads the history; see features/history/shell/queries.py. Answer: QueryResult, or Refused."""
 
     operation_id: Id[OperationId]
     table: Literal["tasks", "frameworks", "usage"]

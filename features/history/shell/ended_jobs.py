@@ -17,7 +17,8 @@ from ....protocol.task_state import ENDED_JOB_STATES
 from ..job_filter import cut_page, position_of
 from ..job_rows import to_record
 from ..usage import MAX_NAME_CHARS
-from .store import FRAMEWORKS, IS_LISTED, JOB_NUMBER, JOB_STATE, MAX_INTEGER, TOP_ROLE
+from .queries import MAX_INTEGER
+from .store import FRAMEWORKS, IS_LISTED, JOB_NUMBER, JOB_STATE, TOP_ROLE
 
 _IS_WANTED = f"""
     ended_us BETWEEN :since_us AND :until_us

@@ -38,7 +38,7 @@ from ....protocol.ports import Outlet
 from ....protocol.senders import Sender, may_send
 from ..job_rows import to_row
 from ..usage import MAX_MESSAGE_CHARS
-from . import store as queries
+from . import queries
 from .ended_jobs import find_jobs
 from .store import HistoryStore, ReplicationCursor
 

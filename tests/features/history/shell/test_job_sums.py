@@ -11,7 +11,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.features.history.shell.store import HistoryStore, answer
+from mesos_actor.features.history.shell.queries import answer
+from mesos_actor.features.history.shell.store import HistoryStore
 from mesos_actor.features.jobs.report.record import GroupUse
 from mesos_actor.features.jobs.report.sums import MAX_USES, TaskSums
 from mesos_actor.features.jobs.summary import instance_of

@@ -13,13 +13,8 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.features.history.shell import store as store_module
-from mesos_actor.features.history.shell.store import (
-    MAX_FILTER_VALUES,
-    HistoryStore,
-    ReplicationCursor,
-    answer,
-    column_types,
-)
+from mesos_actor.features.history.shell.queries import MAX_FILTER_VALUES, answer, column_types
+from mesos_actor.features.history.shell.store import HistoryStore, ReplicationCursor
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.history import (

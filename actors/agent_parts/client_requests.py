@@ -16,6 +16,7 @@ from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from ...protocol.messages.containers import (
     MAX_LISTINGS,
     STDIN,
+    STREAMS,
     ContainerUsage,
     FileData,
     FileList,
@@ -174,7 +175,7 @@ class ClientRequests:
     def _note_consumed(self, ctx: Context, read: ReadFile) -> None:
         """Only the word of the job's owner counts."""
         run = self._workload.containers.get(read.container_id)
-        if read.consumed_bytes is None or not isinstance(run, TaskRun) or read.path not in ("stdout", "stderr"):
+        if read.consumed_bytes is None or not isinstance(run, TaskRun) or read.path not in STREAMS:
             return
 
         is_attached = run.task.command is not None and run.task.command.output.is_attached

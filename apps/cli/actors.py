@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 from typer import Argument, Option
 
 from ...features.job_client.shell import jobs
+from ...features.jobs.summary import submitted_kind
 from ...protocol.errors import InvalidInput, NotFound
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
@@ -60,7 +61,7 @@ def _actors(cluster: Connection, namespace: str) -> list[Row]:
     def name_of(job: JobRow) -> str:
         return job["name"].removeprefix("actors-")
 
-    live = (job for job in jobs.named(cluster, "") if job.get("job", {}).get("kind") == "actors")
+    live = (job for job in jobs.named(cluster, "") if submitted_kind(job) == "actors")
     found = [job for job in live if namespace in ("", name_of(job), job["framework_id"])]
     rows: list[Row] = []
     for job, shown in zip(found, jobs.describe(cluster, found), strict=True):

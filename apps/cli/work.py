@@ -20,6 +20,7 @@ from ...features.jobs.summary import (
     is_over,
     kind_of,
     state_of,
+    submitted_kind,
 )
 from ...protocol.messages.clients import KillByOperator, ReleaseRestored
 from ...protocol.task_state import HELD_BY_RESTORE
@@ -251,7 +252,7 @@ def _batches(cluster: Connection, names: list[str]) -> list[JobTarget]:
     for job, _ in targets:
         if has_ended(job):
             fail(f"{label(job)} has ended; see: mesos-actor submit --again {job['number']}", Exit.WRONG_USE)
-        if job.get("job", {}).get("kind") != "batch":
+        if submitted_kind(job) != "batch":
             fail(f"{label(job)} is not a batch that `submit` has started; see: mesos-actor jobs", Exit.WRONG_USE)
     return targets
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol.messages.containers import FileData
+from ...protocol.messages.containers import STREAMS, FileData
 from ...protocol.messages.values import Offer, Status, Task
 from ...protocol.ownership import EVICTORS
 from ..jobs.batch.attempts import AttemptEnd, InstanceRecord
@@ -20,7 +20,6 @@ from ..jobs.lost_hosts import are_too_many, give_up_text
 from ..jobs.specs.jobs import BatchSpec
 from .attended import AttendedEngine
 from .input import FEED, Feeder, InputRead
-from .reads import STREAMS
 from .results import CommandLocation, CommandResult, CommandState
 from .runs import Attempt, Chunk, CommandRun
 

@@ -28,7 +28,6 @@ TIMER = "read/"
 """Prefix of the timers, followed by the number of the request."""
 BAD_PATH = "path: "
 """How an agent's error begins if the file is missing or is no regular file. A running command may still create it."""
-STREAMS = ("stdout", "stderr")
 
 
 @dataclass(slots=True, eq=False)

@@ -20,6 +20,7 @@ AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""
 COMMIT_LABEL = "mesos-actor/commit"
 """The label that holds the git commit of a job's workdir, with `+changes` if the folder differed from it."""
+SHORT_COMMIT_CHARS = 12
 RESTORE_ADVICE = (
     f"{HELD_BY_RESTORE}, because it may have run since the backup; an operator ends that hold with: "
     "mesos-actor release --restored"
@@ -33,6 +34,12 @@ _TASK_ID = re.compile(r"(?P<instance>.+?\.\d+)(\.\d+)?(?P<sidecar>:[\w-]+)?")
 def kind_of(job: JobStanding) -> str:
     """Return `batch`, `service`, `cron`, `actors`, `commands` or `calls`; `scheduler` for a user's own framework."""
     return job["labels"].get("mesos-actor/kind", "scheduler")
+
+
+def submitted_kind(job: JobRow) -> str:
+    """Return the kind of a job whose scheduler the cluster runs; empty for any other framework. Any framework can claim
+    the label that `kind_of` reads, so ask this before reading a job's definition or sending it one."""
+    return job["job"]["kind"] if "job" in job else ""
 
 
 def has_ended(job: JobStanding) -> bool:
@@ -67,6 +74,12 @@ def outcome_text(job: JobRow) -> str:
     if ":" in outcome or state == "failed":
         return outcome.removeprefix(f"{state}: ")
     return ""
+
+
+def short_commit(commit: str) -> str:
+    """Return a value of COMMIT_LABEL for people: `0123456789ab+changes`."""
+    digits, plus, changes = commit.partition("+")
+    return digits[:SHORT_COMMIT_CHARS] + plus + changes
 
 
 def count_waiting(progress: ProgressCounts) -> int:

@@ -21,7 +21,15 @@ from ...protocol.flow import STORE_WINDOW_BYTES, Flow
 from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, id_number
 from ...protocol.messages.agents import Vacate, Vacated
 from ...protocol.messages.base import Record
-from ...protocol.messages.containers import FetchNoted, FileData, FileList, ResultsFetched, ResultsSaved, SaveResults
+from ...protocol.messages.containers import (
+    STREAMS,
+    FetchNoted,
+    FileData,
+    FileList,
+    ResultsFetched,
+    ResultsSaved,
+    SaveResults,
+)
 from ...protocol.messages.records import UserRecord
 from ...protocol.messages.values import FrameworkInfo, Status
 from ...protocol.ownership import may_act_for
@@ -29,7 +37,7 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
 from ..history.accountant import Accountant
 from ..jobs.batch.output_names import result_path
-from .upload import ENTRY_BYTES, STREAMS, Sandbox, Steps, Upload, normalize
+from .upload import ENTRY_BYTES, Sandbox, Steps, Upload, normalize
 
 KEY_PREFIX = "results/"
 ROUND_TIMER = "results-round"

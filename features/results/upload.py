@@ -20,6 +20,7 @@ from ...protocol.messages.containers import (
     CURVE,
     REMOVED,
     STEP_LOG,
+    STREAMS,
     DirectoryEntry,
     FileData,
     FileList,
@@ -35,7 +36,6 @@ T = TypeVar("T")
 Steps: TypeAlias = Generator[ReadFile | ListFiles | SaveResults, Any, T]
 """Yields requests without an id, and is sent the answers to reads and listings."""
 
-STREAMS = ("stdout", "stderr")
 LOGS = (STEP_LOG, *STREAMS)
 LOG_END_BYTES = 64 << 10
 MAX_ENTRIES = 10_000

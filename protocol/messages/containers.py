@@ -411,6 +411,8 @@ class FileData(Message, frozen=True):
     """For `ReadFile.wants_digest`: the SHA-256 of the data that is left out, in hexadecimal."""
 
 
+STREAMS = ("stdout", "stderr")
+"""The files in a sandbox to which a task's standard output and error go."""
 STEP_LOG = ".slurm/steps.log"
 """The file in a sandbox that lists the steps of a Slurm job. It is saved like the standard streams."""
 CURVE = "../curve"

@@ -11,13 +11,12 @@ from msgspec.structs import replace
 
 from ...actors.executor import Executor
 from ...actors.framework import Framework, command_task, executor_task
-from ...features.commands.reads import STREAMS
 from ...features.commands.results import CommandLocation, CommandResult, CommandState
 from ...features.commands.runs import Attempt, Chunk, CommandRun
 from ...features.commands.scheduler import Close, CommandScheduler, Kill, Signal
 from ...features.jobs.specs.jobs import TaskSpec
 from ...protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
-from ...protocol.messages.containers import FileData
+from ...protocol.messages.containers import STREAMS, FileData
 from ...protocol.messages.scheduler import Instruction
 from ...protocol.messages.values import Command, Demand, ExecutorInfo, Launch, Offer, Status, Task
 from ...protocol.resources import operations

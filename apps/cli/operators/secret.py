@@ -9,6 +9,7 @@ from typing import Annotated
 from typer import Argument, Option
 
 from ....features.jobs.shell.roles import ask_role
+from ....features.jobs.summary import submitted_kind
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role
 from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
@@ -67,7 +68,7 @@ def _users_of(cluster: Connection, name: str, role: str) -> list[str]:
     holders = [row["role"] for row in cluster.query("secrets") if row["name"] == name]
     users = []
     for row in cluster.query("frameworks"):
-        kind = row.get("job", {}).get("kind")
+        kind = submitted_kind(row)
         above = (holder for holder in holders if f"{row['roles'][0]}/".startswith(f"{holder}/"))
         if (
             kind in ("batch", "service", "cron")

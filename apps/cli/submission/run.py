@@ -20,7 +20,6 @@ from typer import Argument, Option
 from ....actors.file_cursor import dropped_text, truncated_text
 from ....actors.framework_parts.absence import expiry_text, leaving_text
 from ....features.commands.instances import INTERRUPT, FailedInstance, InstanceScheduler
-from ....features.commands.reads import STREAMS
 from ....features.commands.results import CommandLocation, CommandState
 from ....features.commands.runs import Attempt, Chunk
 from ....features.job_client.shell import advice, own_variables
@@ -35,6 +34,7 @@ from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
 from ....protocol.errors import InvalidInput, LocalError, Unavailable
 from ....protocol.ids import Address, FrameworkId, TaskId, id_number
+from ....protocol.messages.containers import STREAMS
 from ....protocol.messages.values import OutputFile, OutputLimit, Status
 from ....protocol.task_state import IDLE_WARNING, Reason
 from ....runtime.connection import Connection

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from ....features.jobs.summary import submitted_kind
 from ....protocol.ids import id_number
 from ...terminal.cells import Quantity, age, amount, duration, usage
 from ...terminal.table import WIDE, Column, RowT
@@ -78,7 +79,7 @@ def agent_state(row: HostRow) -> str:
 def progress_of(framework: JobRow) -> str:
     """Return how far a batch or a service is: `40/100 finished`, `2/3 ready`. Empty for other frameworks."""
     progress = framework.get("progress")
-    kind = framework.get("job", {}).get("kind")
+    kind = submitted_kind(framework)
     if not progress or not progress["wanted"] or kind not in ("batch", "service", "actors"):
         return ""
     count, word = (progress["done"], "finished") if kind == "batch" else (progress["ready"], "ready")

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from ....features.jobs.summary import RESTORE_ADVICE, away_text, count_waiting
+from ....features.jobs.summary import RESTORE_ADVICE, away_text, count_waiting, submitted_kind
 from ....protocol.ids import id_number
 from ....protocol.task_state import HELD_BY_RESTORE
 from ...terminal.style import Style
@@ -140,7 +140,7 @@ def _progress(framework: JobRow, is_content: bool, fetching: int) -> Iterator[st
     counts = framework["progress"]
     left = ends_in(framework)
     running = counts["running"]
-    if framework.get("job", {}).get("kind") == "batch":  # it counts all that it has launched
+    if submitted_kind(framework) == "batch":  # it counts all that it has launched
         running = max(0, running - fetching)
     text += f", {running} running"
     if fetching:
@@ -153,7 +153,7 @@ def _progress(framework: JobRow, is_content: bool, fetching: int) -> Iterator[st
         yield (
             f"The job is held; see: mesos-actor release {framework['number']}" if paused == "held" else f"It {paused}."
         )
-    elif is_content and waiting > 0 and framework.get("job", {}).get("kind") == "batch":
+    elif is_content and waiting > 0 and submitted_kind(framework) == "batch":
         yield f"Not started: {waiting}. The cause is the batch's own max_running or after, or the delay of a retry."
 
 

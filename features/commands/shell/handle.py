@@ -11,11 +11,12 @@ from typing import Any
 
 from ....actors.file_cursor import FileCursor
 from ....protocol.errors import InvalidInput, Unavailable
+from ....protocol.messages.containers import STREAMS
 from ....runtime.agent_client import check_path
 from ....runtime.client_thread import promise
 from ...jobs.specs.fields import check_text
 from ...jobs.specs.jobs import TaskSpec
-from ..reads import STREAMS, OutputCursor
+from ..reads import OutputCursor
 from ..results import CommandFailed, CommandLocation, CommandResult, CommandState
 from ..runs import Attempt, Chunk, CommandRun
 from ..scheduler import Kill, Read, Signal

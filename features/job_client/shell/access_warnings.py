@@ -13,6 +13,7 @@ from ....protocol.messages.values import FrameworkInfo
 from ....protocol.rows.jobs import JobRow
 from ....runtime.connection import Connection
 from ....runtime.progress import tell
+from ...jobs.summary import has_ended, submitted_kind
 from . import jobs
 
 OFF = "the access table is not enforced: every client may use any role and Unix user, and see every task"
@@ -87,7 +88,7 @@ def find_orphans(cluster: Connection, before: Access, after: Access) -> list[str
     """Describe each job whose owner loses the job's role or Unix user."""
     orphans = []
     for row in cluster.query("frameworks"):
-        if row["state"] == "removed":
+        if has_ended(row):
             continue
         info = FrameworkInfo(row["name"], roles=tuple(map(Role, row["roles"])), user=row["user"] or AGENT_USER)
         problem = after.framework_error(row["principal"], info)
@@ -117,7 +118,7 @@ def _lost_task_user(cluster: Connection, job: JobRow, before: Access, after: Acc
 
 
 def _read_spec(cluster: Connection, job: JobRow) -> object:
-    kind = job.get("job", {}).get("kind")
+    kind = submitted_kind(job)
     if kind == "batch":
         submission, _ = jobs.read(cluster, job["framework_id"])
         return submission.spec

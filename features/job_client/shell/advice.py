@@ -137,7 +137,7 @@ def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape]
     if text := obstacle(cluster, role, shapes):
         tell(f"{name} cannot start yet: {text}")
     if text := next(filter(None, (unsent_file(shape, by_options) for shape in shapes)), ""):
-        tell(f"{text}")
+        tell(text)
 
 
 def _has_pools(cluster: Connection) -> bool:
@@ -167,5 +167,5 @@ def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> tuple[lis
         if len(indexes) > MAX_SHOWN:
             lines.append(f"  and {len(indexes) - MAX_SHOWN} more, up to {indexes[-1]}")
         if text := unsent_file(group, by_options):
-            tell(f"{text}")
+            tell(text)
     return lines, fits

@@ -24,14 +24,14 @@ from ....protocol.durations import rounded_up
 from ....protocol.errors import MesosActorError, NotFound, Unavailable
 from ....protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES
 from ....protocol.messages.bounds import MAX_ID_CHARS
-from ....protocol.messages.containers import MAX_OTHERS, STEP_LOG, DirectoryEntry, FileData, FileList, ReadFile
+from ....protocol.messages.containers import MAX_OTHERS, STEP_LOG, STREAMS, DirectoryEntry, FileData, FileList, ReadFile
 from ....protocol.resources.text import size_text
 from ....protocol.validation.output_limit import gap_line
 from ....runtime.agent_client import SandboxClient
 from ....runtime.progress import Activity, activity, tell
 from .partial_copies import Journal, PartialFile, check_replaceable, is_unfinished_copy, tree_name
 
-LOGS = ("stdout", "stderr", STEP_LOG)
+LOGS = (*STREAMS, STEP_LOG)
 """These files may have gaps, after a rotation or among saved results, so a listing does not tell their size."""
 MAX_ROUNDS = 4
 """How often a file that keeps changing is tried."""
@@ -349,9 +349,9 @@ class _Copy:
         if isinstance(answer, NotFound):
             raise answer
         partial = self._partial = self._partial or self._begin(file)
-        partial_end_bytes = request.offset_bytes + len(answer.data)
-        is_whole = request.offset_bytes == 0 and partial_end_bytes == answer.size_bytes
-        is_last = partial_end_bytes >= file.entry.size_bytes
+        end_bytes = request.offset_bytes + len(answer.data)
+        is_whole = request.offset_bytes == 0 and end_bytes == answer.size_bytes
+        is_last = end_bytes >= file.entry.size_bytes
         is_short = len(answer.data) < request.length_bytes and not is_last
         is_replaced = answer.version.partition(":")[0] != file.entry.version.partition(":")[0]
         if not is_whole and (is_short or is_replaced or answer.size_bytes < file.entry.size_bytes):

@@ -17,7 +17,7 @@ from ...jobs.shell.lookup import attempts_of, label, read_log
 from ...jobs.specs.definition import definition_text
 from ...jobs.specs.jobs import batch_spec
 from ...jobs.specs.services import service_spec
-from ...jobs.summary import CRON_LABEL, has_ended
+from ...jobs.summary import CRON_LABEL, has_ended, submitted_kind
 from ...optional import load_origin
 from . import jobs
 from .advice import apply_time_limits
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 def read_definition(cluster: Connection, job: JobRow) -> bytes:
     """Return the job's file as TOML, or the script of a job of `sbatch`. Raises NotFound if the cluster has neither,
     InvalidInput if the reader may not have it, and Unavailable."""
-    kind = job.get("job", {}).get("kind", "")
+    kind = submitted_kind(job)
     if kind == "batch":
         return _read_batch(cluster, job)
     if kind not in ("service", "cron"):

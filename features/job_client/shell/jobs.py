@@ -16,7 +16,7 @@ from ....protocol.messages.jobs import STARTED_BY_LABEL, SubmitJob
 from ....runtime import client
 from ....runtime.connection import Connection
 from ....runtime.progress import activity, tell
-from ...jobs.summary import START_TIMEOUT_S, away_text, state_of
+from ...jobs.summary import START_TIMEOUT_S, away_text, has_ended, state_of, submitted_kind
 
 if TYPE_CHECKING:
     from ....actors.framework import Framework
@@ -34,7 +34,7 @@ def named(cluster: Connection, name: str) -> list[JobRow]:
 
     def live(wanted: str) -> list[JobRow]:
         rows = cluster.query("frameworks", {"name": wanted} if wanted else {})
-        return [row for row in rows if row["state"] != "removed"]
+        return [row for row in rows if not has_ended(row)]
 
     short = name.rpartition(".")[0]
     rows = [row for row in live(short) if qualified_name(short, row["roles"]) == name] if short else []
@@ -43,7 +43,7 @@ def named(cluster: Connection, name: str) -> list[JobRow]:
 
 def cron_jobs(cluster: Connection, name: str = "") -> list[JobRow]:
     """Like `named`, for cron jobs."""
-    return [row for row in named(cluster, name) if row.get("job", {}).get("kind") == "cron"]
+    return [row for row in named(cluster, name) if submitted_kind(row) == "cron"]
 
 
 def with_role(cluster: Connection, data: dict[str, Any], role: str, volume_owner: str = "") -> dict[str, Any]:
@@ -65,7 +65,7 @@ def is_in_team(job: JobRow, role: str) -> bool:
 def check_namesakes(cluster: Connection, kind: str, name: str, role: str, *, is_role_chosen: bool) -> None:
     """Say so if a new job has the name of one in another role. Raises InvalidInput unless the user or the access table
     has chosen `role`: an operator who applies a team's file would start it again, with all rights."""
-    namesakes = [job for job in named(cluster, name) if job.get("job", {}).get("kind") == kind and job["name"] == name]
+    namesakes = [job for job in named(cluster, name) if submitted_kind(job) == kind and job["name"] == name]
     if not namesakes or any(is_in_team(job, role) for job in namesakes):
         return
 
@@ -121,7 +121,7 @@ async def _submit(opened: client.Client, message: SubmitJob) -> tuple[str, bool]
     # The job is stored, so the user needs its id in any case.
     with contextlib.suppress(Unavailable), activity("waiting for the cluster to start the scheduler"):
         if (row := await opened.wait_for(job, "started", START_TIMEOUT_S)) and (text := away_text(row)):
-            tell(f"{text}")
+            tell(text)
     return job, result.reason == "exists"
 
 

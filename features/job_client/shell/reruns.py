@@ -24,7 +24,7 @@ from ...jobs.shell.lookup import attempts_of, latest_run, without_skipped
 from ...jobs.specs.fields import index_texts, workdirs_in
 from ...jobs.specs.jobs import batch_spec
 from ...jobs.specs.placeholders import fill, values_of
-from ...jobs.summary import COMMIT_LABEL, has_ended, state_of
+from ...jobs.summary import COMMIT_LABEL, has_ended, short_commit, state_of, submitted_kind
 from ...results.shell.sending import find_workdir
 from ..rerun_plan import NOTHING_LEFT, Attempt, RerunPlan, Selection, parse_selection, plan_rerun, selection_text
 from . import jobs, own_variables
@@ -73,7 +73,8 @@ def _draft(
     cluster: Connection, rows: list[JobRow], indexes: str | None, written: Table, passed: Sequence[str]
 ) -> Draft:
     job = rows[-1]
-    if (kind := job.get("job", {}).get("kind")) != "batch":
+    kind = submitted_kind(job)
+    if kind != "batch":
         advice = "to change it, use: mesos-actor apply FILE" if kind else "give the job number that submit has printed"
         raise InvalidInput(f"that is not a submitted batch; {advice}")
     lost = cluster.call(partial(lost_instances, attempts=rows))
@@ -272,8 +273,8 @@ def _check_supplied(cluster: Connection, job: JobRow, data: Table, chosen: Selec
 
 
 def _commit_text(job: JobRow) -> str:
-    commit, plus, changes = job["labels"].get(COMMIT_LABEL, "").partition("+")
-    return commit and f" (commit {commit[:12]}{plus}{changes})"
+    commit = job["labels"].get(COMMIT_LABEL, "")
+    return f" (commit {short_commit(commit)})" if commit else ""
 
 
 def _tell_of_code(job: JobRow, data: Table, chosen: Selection, changes: Table) -> None:

@@ -12,6 +12,7 @@ from ....protocol.ids import id_number
 from ....runtime.connection import Connection
 from ....runtime.progress import activity, tell
 from ...jobs.shell.names import find_live_job
+from ...jobs.summary import kind_of
 from . import jobs
 
 if TYPE_CHECKING:
@@ -35,7 +36,7 @@ class WantedVersion(NamedTuple):
 def live_services(cluster: Connection, name: str) -> list[JobRow]:
     """Return the services that have not ended, optionally filtered by name."""
     rows = jobs.named(cluster, name)
-    return [row for row in rows if row["labels"].get("mesos-actor/kind") == "service"]
+    return [row for row in rows if kind_of(row) == "service"]
 
 
 def the_service(cluster: Connection, name: str) -> JobRow:

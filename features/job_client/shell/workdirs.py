@@ -39,7 +39,7 @@ def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: b
     folders = {path: Folder(path) for path in paths if not WorkdirName.parse(path)}
     names = {path: claim_workdir(cluster, role, path) for path in paths if path not in folders}
     for path, folder in folders.items():
-        tell(f"{folder.describe()}")
+        tell(folder.describe())
         names[path] = send_folder(cluster, role, folder, dry_run=dry_run)
     return with_workdirs(job, names)
 

@@ -6,12 +6,13 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
+from ....actors.problems.problem import counted
 from ....protocol.durations import brief_text, exact_text
 from ....protocol.resources.text import printable_text, size_text
+from ..summary import short_commit
 
 MAX_COMMAND_CHARS = 2_000
 """A longer command for a rerun is only in the JSON."""
-SHORT_COMMIT_CHARS = 12
 
 
 class TaskTotals(Struct, frozen=True):
@@ -133,14 +134,13 @@ class JobReport(Struct, frozen=True, kw_only=True):
 
     def heading(self) -> dict[str, str]:
         """Return the lines at the top of the text, by their names. Those that do not apply are empty."""
-        commit, plus, changes = self.commit.partition("+")
         return {
             "job": f"{self.name} ({self.number}), {self.kind}",
             "state": ": ".join(filter(None, (self.state, self.outcome))),
             "progress": _progress_text(self.instances),
             "attempts": f"jobs {', '.join(map(str, self.attempts))}" if len(self.attempts) > 1 else "",
             "command": self.command,
-            "commit": commit[:SHORT_COMMIT_CHARS] + plus + changes,
+            "commit": short_commit(self.commit),
         }
 
     def details(self) -> list[str]:
@@ -179,12 +179,8 @@ def _progress_text(instances: dict[str, int]) -> str:
     return ", ".join([f"{instances.get('finished', 0):,} of {sum(instances.values()):,} finished", *others])
 
 
-def _count_tasks(count: int) -> str:
-    return "1 task" if count == 1 else f"{count:,} tasks"
-
-
 def _failure_lines(group: FailureGroup, *, counts_tasks: bool) -> Iterator[str]:
-    count = _count_tasks(group.count) if counts_tasks else f"{group.count:,}"
+    count = counted(group.count, "task") if counts_tasks else f"{group.count:,}"
     title = ": ".join(filter(None, (f"{count} {group.state}", group.cause, group.last_line)))
     yield f"{title} ({group.remark})" if group.remark else title
 
@@ -198,7 +194,7 @@ def _use_lines(uses: Sequence[GroupUse]) -> list[str]:
     rows = []
     for use in uses:
         group = f" of {use.group}" if len(uses) > 1 and use.group else ""
-        rows.append([f"{_count_tasks(use.tasks)}{group} used", "median", "largest", "requested"])
+        rows.append([f"{counted(use.tasks, 'task')}{group} used", "median", "largest", "requested"])
         if use.median_bytes and use.largest_bytes:
             rows.append(["    memory", *map(size_text, (use.median_bytes, use.largest_bytes, use.mem_bytes))])
         limit = exact_text(use.time_limit_ms) if use.time_limit_ms else "no limit"

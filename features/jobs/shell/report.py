@@ -24,7 +24,7 @@ from ..report.origin import Origin
 from ..report.record import JobReport
 from ..report.sums import TaskSums
 from ..specs.jobs import batch_spec
-from ..summary import has_ended, kind_of
+from ..summary import has_ended, kind_of, submitted_kind
 from .lookup import attempts_of, latest_run, read_history, read_log, without_skipped
 from .tasks import locate_tasks
 
@@ -77,7 +77,7 @@ async def read_batch_logs(client: Client, attempts: Sequence[JobRow]) -> list[Ba
     or the reader may not have it, and Unavailable."""
     logs = []
     for job in attempts:
-        if job.get("job", {}).get("kind") != "batch":
+        if submitted_kind(job) != "batch":
             return []
         submission, kept = await read_log(client, job["framework_id"])
         logs.append(BatchLog(job, batch_spec(submission.spec), kept))

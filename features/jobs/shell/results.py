@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from ....actors.problems.problem import named
 from ....protocol.errors import InvalidInput, NotFound
 from ....runtime.client import Client
 from ..report.instances import InstanceRange, newest_instances
@@ -61,17 +62,12 @@ async def find_result_tasks(client: Client, target: JobTarget) -> ResultTasks:
     is_single = sum(group.instances for group in logs[0].spec.task) == 1
     gap = ""
     if missing:
-        gap = f"there is no task of {_listed(missing)}; see: mesos-actor show {job['number']}"
+        gap = f"there is no task of {named(missing, MAX_NAMED)}; see: mesos-actor show {job['number']}"
     elif unfinished and not is_single:  # among many folders, a half-written file would pass for a result
-        gap = f"these have not finished: {_listed(unfinished)}; see: mesos-actor show {job['number']}"
+        gap = f"these have not finished: {named(unfinished, MAX_NAMED)}; see: mesos-actor show {job['number']}"
     elif AGAIN_LABEL in attempts[0]["labels"]:
         gap = f"job {attempts[0]['number']} reruns a forgotten job or another user's"
     return ResultTasks(tasks, is_single, gap)
-
-
-def _listed(names: list[str]) -> str:
-    more = f" and {len(names) - MAX_NAMED:,} more" if len(names) > MAX_NAMED else ""
-    return ", ".join(names[:MAX_NAMED]) + more
 
 
 async def _by_instance(client: Client, target: JobTarget) -> dict[str, TaskRow]:

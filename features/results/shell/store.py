@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from ....protocol.flow import PIECE_BYTES
 from ....protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
 from ....protocol.messages.containers import (
+    STREAMS,
     CollectWorkdirs,
     FileData,
     FileList,
@@ -30,7 +31,7 @@ from ....protocol.messages.containers import (
 from ....protocol.messages.values import FrameworkInfo
 from ....protocol.shared_reads import with_others
 from ....protocol.validation.workdirs import WorkdirName
-from ..upload import STREAMS, normalize
+from ..upload import normalize
 from ..workdirs import INCOMPLETE, WORKDIRS
 
 ROW_BYTES = 200

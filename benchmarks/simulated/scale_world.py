@@ -42,7 +42,7 @@ EACH = Resources.of(cpus=1, mem=512)
 TOTAL = Resources.of(cpus=SLOTS, mem=512 * SLOTS)
 MESSAGE_US = 6
 """Cost of ZeroMQ, CURVE and decoding, charged for each message that the master sends or receives, on top of its handler
-(benchmarks/parts/messages.py: one process handles 208,000 messages/s of 14 bytes, or 5 us each)."""
+(one process was measured to handle 208,000 messages/s of 14 bytes, or 5 us each)."""
 LAUNCH_US = 3_000
 """From RunTasks to RUNNING, and from a task's end to its FINISHED: an agent's two synced checkpoints and an exec (a
 whole task takes 5.5 ms on an idle cluster, benchmarks/cluster/tasks.py)."""

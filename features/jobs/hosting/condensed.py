@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 import msgspec
-from msgspec.structs import replace
 
 from ....actors.framework_parts.driver import USER_KEY
 from ....protocol.errors import InvalidInput
@@ -82,12 +81,11 @@ def _without_contents(submitted: bytes) -> bytes:
         return b""
 
     submission = msgspec.json.decode(submitted, type=Submission)
-    files = _find_carried_files(submission.spec)
-    for file in files:
+    for file in _find_carried_files(submission.spec):
         if not file.get("sha256"):  # by its digest, a rerun tells an emptied file from an empty one
             file["sha256"] = hashlib.sha256(msgspec.convert(file["data"], bytes)).hexdigest()
         file["data"] = ""
-    return msgspec.json.encode(replace(submission, lacks_files=bool(files)))
+    return msgspec.json.encode(submission)
 
 
 def _find_carried_files(spec: Any) -> list[dict[str, Any]]:

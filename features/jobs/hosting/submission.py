@@ -31,8 +31,6 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
     labels: dict[str, str] = {}
     scheduler: str = ""
     """The name of another feature's scheduler, in place of the built-in one for `kind`."""
-    lacks_files: bool = False
-    """Set in the history's copy, if the contents of carried files were left out: their `data` is then empty."""
     has_new_defaults: bool = False
     """Set by `message`. A stored submission without it is of 0.4.0, and `read_state` writes its defaults out."""
 

@@ -105,7 +105,8 @@ def test_the_definition_outlives_the_files(command: str) -> None:
     sim = team_cluster()
     job = run_to_end(sim, batch("train", command, files=FILES, env={"name": "n", "data": "mnist"}))
     sim.run(3)
-    assert read_submission(sim, job).lacks_files == (command == "true")  # a failed batch keeps them for a rerun
+    (file,) = read_submission(sim, job).spec["task"][0]["files"]
+    assert (file["data"] == "") == (command == "true")  # a failed batch keeps its files for a rerun
 
     let_the_registry_forget(sim)
     (group,) = read_submission(sim, job).spec["task"]

@@ -163,30 +163,13 @@ class ReadError(Exception):
     """The file cannot be read. The message is returned to the requester."""
 
 
-def read_piece(sandbox: str, path: str, offset_bytes: int, length_bytes: int) -> tuple[int, int, bytes]:
-    """Read part of a file. Returns (offset, current file size, data); data is at most MAX_READ_BYTES, empty at EOF.
+def read_piece(sandbox: str, path: str, offset_bytes: int, length_bytes: int) -> FileData:
+    """Return part of a file, and the file's present size. The data is at most MAX_READ_BYTES, and empty at the end.
 
     `stdout` and `stderr` include their rotated files; an offset later than requested means that earlier output was
     discarded. A negative `offset_bytes` counts from the end. Raises ReadError unless `path` is a regular file inside
     the sandbox.
     """
-    piece = _read_checked(sandbox, path, offset_bytes, length_bytes)
-    return piece.offset_bytes, piece.size_bytes, piece.data
-
-
-def read_files(sandbox: str, request: ReadFile) -> FileData:
-    """Return the answer to `request`. Never raises."""
-    try:
-        piece = _read_checked(sandbox, request.path, request.offset_bytes, request.length_bytes)
-    except ReadError as error:
-        return FileData(request.operation_id, request.offset_bytes, 0, error=str(error))
-    answer = replace(piece, operation_id=request.operation_id, boot_id=_BOOT_ID)
-    if request.wants_digest:
-        return replace(answer, data=b"", digest=hashlib.sha256(answer.data).hexdigest())
-    return with_others(request, answer, partial(read_files, sandbox))
-
-
-def _read_checked(sandbox: str, path: str, offset_bytes: int, length_bytes: int) -> FileData:
     if not path or "\0" in path or len(path.encode(errors="replace")) > MAX_PATH_BYTES:
         raise ReadError(f"path: {path!r:.80} is not the name of a file in a sandbox")
     if length_bytes < 0:
@@ -201,6 +184,18 @@ def _read_checked(sandbox: str, path: str, offset_bytes: int, length_bytes: int)
         if error.errno == errno.EXDEV:
             raise ReadError(f"path: {path!r} leads out of the sandbox") from None
         raise ReadError(f"path: cannot read {path!r}: {error.strerror}") from None
+
+
+def read_files(sandbox: str, request: ReadFile) -> FileData:
+    """Return the answer to `request`. Never raises."""
+    try:
+        piece = read_piece(sandbox, request.path, request.offset_bytes, request.length_bytes)
+    except ReadError as error:
+        return FileData(request.operation_id, request.offset_bytes, 0, error=str(error))
+    answer = replace(piece, operation_id=request.operation_id, boot_id=_BOOT_ID)
+    if request.wants_digest:
+        return replace(answer, data=b"", digest=hashlib.sha256(answer.data).hexdigest())
+    return with_others(request, answer, partial(read_files, sandbox))
 
 
 def _read_file(sandbox: str, path: str, offset_bytes: int, length_bytes: int) -> FileData:

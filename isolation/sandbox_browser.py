@@ -32,7 +32,7 @@ def inspect_path(work_dir: Path, question: InspectPath) -> PathContents:
             return PathContents(question.exchange, "directory", entries=entries)
         except NotADirectoryError:
             piece = read_piece(sandbox, question.path, question.offset_bytes, question.length_bytes)
-            return PathContents(question.exchange, "file", *piece)
+            return PathContents(question.exchange, "file", piece.offset_bytes, piece.size_bytes, piece.data)
     except (InvalidInput, FileNotFoundError):
         return PathContents(question.exchange, "missing")
     except (OSError, ReadError, ValueError, OverflowError):

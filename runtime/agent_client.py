@@ -233,9 +233,8 @@ class SandboxClient:
             outages = self.client.outages
             await self._refresh()
             silences = silences + 1 if self.client.outages == outages else 0  # else it may be our network
-            if self._task["agent_address"] == agent and silences >= (
-                MAX_SILENCES if self.client.failover_timeout_s else 1
-            ):
+            most_silences = MAX_SILENCES if self.client.failover_timeout_s else 1
+            if self._task["agent_address"] == agent and silences >= most_silences:
                 raise Unavailable(f"the agent at {agent} did not answer within {timeout_s:g} s")
             agent = self._task["agent_address"]  # the agent restarted at another address
         self.client.silent_agents.add(self._task["agent_id"])

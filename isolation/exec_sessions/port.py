@@ -75,7 +75,7 @@ class Attachment(Streams):
     def _find_ends(self) -> str:
         try:
             self._offsets_bytes = {
-                name: 0 if self._from_start else read_piece(self._sandbox, name, 0, 0)[1] for name in STREAMS
+                name: 0 if self._from_start else read_piece(self._sandbox, name, 0, 0).size_bytes for name in STREAMS
             }
         except ReadError as error:
             return f"cannot start the session: {error!s:.1000}"
@@ -107,13 +107,14 @@ class Attachment(Streams):
         max_bytes = self._reading.max_bytes
         for name in () if self._is_signalled else list(self._offsets_bytes):
             try:
-                begin, size, data = read_piece(self._sandbox, name, self._offsets_bytes.pop(name), max_bytes)
+                piece = read_piece(self._sandbox, name, self._offsets_bytes.pop(name), max_bytes)
             except ReadError as error:
                 raise CommandError(f"cannot follow the task's output: {error}") from None
             # Now last, so that neither stream starves the other. The task may have truncated the file.
-            self._offsets_bytes[name] = begin + len(data) if data else min(begin, size)
-            if data:
-                return data, name == "stderr"
+            if piece.data:
+                self._offsets_bytes[name] = piece.offset_bytes + len(piece.data)
+                return piece.data, name == "stderr"
+            self._offsets_bytes[name] = min(piece.offset_bytes, piece.size_bytes)
         return b"", False
 
 

@@ -70,12 +70,20 @@ FORGOTTEN = "its task has finished, but the cluster no longer has that task or i
 Items = dict[str, tuple[str, ...]]
 
 
+class GroupOutput(NamedTuple):
+    """The patterns of a group's standard output and error."""
+
+    stdout: str
+    stderr: str
+    sure_instances: int
+    """How many instances have surely run if the batch has finished."""
+
+
 class OutputPlan(msgspec.Struct, frozen=True):
     """Which files a batch writes."""
 
     marker: str
-    groups: dict[str, tuple[str, str, int]]
-    """Name -> the patterns of stdout and stderr, and how many instances have surely run if the batch has finished."""
+    groups: dict[str, GroupOutput]
     fetched: dict[str, list[tuple[str, str]]] = {}
     """Group -> its `TaskSpec.fetched_files`."""
     retrying: tuple[str, ...] = ()
@@ -86,7 +94,8 @@ class OutputPlan(msgspec.Struct, frozen=True):
     def patterns(self) -> set[str]:
         """Return the patterns of all files on the submitting host."""
         targets = {target for pairs in self.fetched.values() for _, target in pairs}
-        return (targets | {pattern for *both, _ in self.groups.values() for pattern in both}) - {"", DISCARD}
+        streams = {pattern for group in self.groups.values() for pattern in (group.stdout, group.stderr)}
+        return (targets | streams) - {"", DISCARD}
 
     def directories(self) -> list[Path]:
         """Return the directories that get a marker."""
@@ -156,7 +165,8 @@ def _make_plan(spec: BatchSpec) -> OutputPlan:
         if not group.output_patterns():
             continue
         may_be_skipped = waits_for_failure and (spec.after or group.after)
-        groups[group.name] = (group.stdout, group.stderr, 0 if may_be_skipped else len(group.chosen()))
+        sure_instances = 0 if may_be_skipped else len(group.chosen())
+        groups[group.name] = GroupOutput(group.stdout, group.stderr, sure_instances)
 
         if group.output_files:
             fetched[group.name] = group.fetched_files()
@@ -192,8 +202,11 @@ def submit_batch(spec: BatchSpec, submission: Submission, send: Callable[[Submis
         for file in batch_files:
             file.write(framework_id.encode() + items_line)
 
-    shared = f"tasks write to {markers[0].parent} where their host shares that directory; the other"
-    tell(f"{'output' if plan.fetched else shared} files are fetched by: mesos-actor wait {id_number(framework_id)}")
+    fetched_by = f"are fetched by: mesos-actor wait {id_number(framework_id)}"
+    if plan.fetched:
+        tell(f"output files {fetched_by}")
+    else:
+        tell(f"tasks write to {markers[0].parent} where their host shares that directory; the other files {fetched_by}")
     return framework_id
 
 
@@ -534,7 +547,8 @@ async def _forgotten_parts(
 
 
 def _name_values(items: Items, batch: JobRow, group: str, index: int, task_id: str) -> Mapping[str, str]:
-    item = next(iter(items.get(group, ())[index : index + 1]), None)
+    of_group = items.get(group, ())
+    item = of_group[index] if index < len(of_group) else None
     return name_values(group, index, batch["framework_id"], task_id, item)
 
 
@@ -588,24 +602,42 @@ def _parts_of(plan: OutputPlan, items: Items, batch: JobRow, tasks: list[TaskRow
     """Return the parts of these tasks, later attempts last, and the number of expected instances without a task. Until
     the batch ends, `tasks` lacks unfinished attempts, so the streams of the attempts after them are left out."""
     found: list[tuple[int, AttemptOutput]] = []
-    seen: dict[str, set[str]] = {group: set() for group in plan.groups}
+    seen: dict[str, set[int]] = {group: set() for group in plan.groups}
     for task in tasks:
-        for group, *numbers in (task["task_id"].rsplit(".", count) for count in (2, 1)):  # GROUP.INDEX[.ATTEMPT]
-            if group in plan.groups and numbers and all(map(str.isdecimal, numbers)):
-                seen[group].add(numbers[0])
-                index = int(numbers[0])
-                attempt = int(numbers[1]) if len(numbers) > 1 else 0
-                parts = _task_parts(plan, task, _name_values(items, batch, group, index, task["task_id"]))
-                found += ((attempt, part) for part in parts if part.source or not attempt or is_over(batch))
-                break
-    unknown = sum(max(0, plan.groups[group][2] - len(indexes)) for group, indexes in seen.items())
+        place = _read_task_id(plan, task["task_id"])
+        if place is None:
+            continue
+
+        seen[place.group].add(place.instance)
+        values = _name_values(items, batch, place.group, place.instance, task["task_id"])
+        for part in _task_parts(plan, task, values):
+            if part.source or not place.attempt or is_over(batch):
+                found.append((place.attempt, part))
+
+    unknown = sum(max(0, plan.groups[group].sure_instances - len(indexes)) for group, indexes in seen.items())
     return [part for _, part in sorted(found, key=lambda item: item[0])], unknown
+
+
+class _TaskPlace(NamedTuple):
+    group: str
+    instance: int
+    attempt: int
+
+
+def _read_task_id(plan: OutputPlan, task_id: str) -> _TaskPlace | None:
+    """Read `GROUP.INDEX.ATTEMPT`, or the first attempt's `GROUP.INDEX`. None for a task that has no output files."""
+    for complete_id in (task_id, f"{task_id}.0"):
+        group, *numbers = complete_id.rsplit(".", 2)
+        if group in plan.groups and len(numbers) == 2 and all(map(str.isdecimal, numbers)):
+            return _TaskPlace(group, int(numbers[0]), int(numbers[1]))
+    return None
 
 
 def _task_parts(plan: OutputPlan, task: LocatedTask, values: Mapping[str, str]) -> Iterator[AttemptOutput]:
     group = values["group"]
     is_retried = task["state"] == "FAILED" and group in plan.retrying
-    for file in output_files(*plan.groups[group][:2], plan.marker, values):
+    patterns = plan.groups[group]
+    for file in output_files(patterns.stdout, patterns.stderr, plan.marker, values):
         yield AttemptOutput(task, file.directory, file.name, file.receipt, file.streams, is_replaced=is_retried)
     if task["state"] == "FINISHED":
         yield from declared_parts(task, plan.fetched.get(group, []), values)

@@ -238,8 +238,14 @@ def _recorded_cause(record: InstanceRecord | None) -> Cause:
 
 def _ending_of(task: TaskRow) -> Ending:
     mem_mib = sum(float(amount) for name, amount in task["resources"].items() if name.partition("(")[0] == "mem")
-    how = (task["state"], task["reason"], task["message"][:MAX_TEXT_CHARS])
-    return Ending(task["framework_id"], *how, mem_bytes=int(mem_mib * 2**20), task_ids=(task["task_id"],))
+    return Ending(
+        framework_id=task["framework_id"],
+        state=task["state"],
+        reason=task["reason"],
+        message=task["message"][:MAX_TEXT_CHARS],
+        mem_bytes=int(mem_mib * 2**20),
+        task_ids=(task["task_id"],),
+    )
 
 
 def _keys_of(ending: Ending) -> list[TaskKey]:

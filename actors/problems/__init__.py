@@ -3,7 +3,8 @@
     schedulers of jobs ─▶ reports ─▶ the framework's entry ─┐
     agents' conditions, the masters' conditions ────────────┴─▶ listing ─▶ the queries `problems` and `status`
 
-`problem` has the row. `listing` derives the rows from the leader's tables when asked, so a problem ends with its cause
-and nothing is stored. `explanations` answers `why`.
+`problem` has the row. `listing` collects the rows when asked, from `masters`, `hosts`, `jobs` and the modules of
+smaller subjects. They derive the rows from the leader's tables, so a problem ends with its cause and nothing is stored.
+`explanations` answers `why`.
 `addresses` doubts what agents announce, and counts the breaks of their links.
 """

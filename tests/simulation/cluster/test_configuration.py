@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.agent_parts.configuration import Configuration
-from mesos_actor.actors.problems import listing
+from mesos_actor.actors.problems import jobs as job_problems
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import FrameworkId, OperationId, TaskId
@@ -136,7 +136,7 @@ def test_a_copy_that_never_starts_says_why(fields: dict[str, Any], said: str) ->
     scene.sim.until(lambda: bool(service.refusal), 60)
     assert said in service.refusal and "web.0.1" not in scene.launches
     scene.sim.run(0.5)
-    assert said in listing._refusal(next(iter(scene.sim.leader.cluster.frameworks.values())), "web.0.1")
+    assert said in job_problems._refusal(next(iter(scene.sim.leader.cluster.frameworks.values())), "web.0.1")
 
 
 @pytest.mark.parametrize("nth", [*range(2, 5), *thorough(range(5, 12))])

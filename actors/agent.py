@@ -36,11 +36,12 @@ from ..protocol.messages.containers import (
     FetchState,
     GarbageCollected,
     RecoverContainers,
+    RenewLease,
     ReportCondition,
     ReportSlowStarts,
     SlowContainer,
 )
-from ..protocol.messages.health import AcceptResources, CheckHost
+from ..protocol.messages.health import LAUNCHER, AcceptResources, CheckHost, has_lasted_too_long
 from ..protocol.messages.records import AgentIdentityRecord
 from ..protocol.messages.reload import ApplySettings
 from ..protocol.messages.values import AgentInfo
@@ -179,6 +180,7 @@ class Agent(Actor):
         self.idle_limits.send_pong = self.send_pong
         self.tasks.warn = self.sessions.warn
         self.reports.on_framework_left = self.send_pong
+        self.registration.is_unfit = self._has_lost_launcher
         self.registration.on_removed = lambda ctx, text: self._shut_down(ctx, ShutdownAgent(text, end_tasks=True))
 
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
@@ -367,6 +369,11 @@ class Agent(Actor):
             keys_digest=self.keys.digest,
         )
 
+    def _has_lost_launcher(self, ctx: Context) -> bool:
+        """A disk that hangs needs no such test, because it holds the registration back by itself."""
+        of_launcher = (condition for condition in self.conditions.all if condition.kind == LAUNCHER)
+        return any(has_lasted_too_long(condition, ctx.now_us) for condition in of_launcher)
+
     def _abandoned_text(self) -> str:
         """What an operator must know before following the advice to start with an empty work directory."""
         sentences = [self.workload.abandoned_text()]
@@ -383,6 +390,7 @@ class Agent(Actor):
         if is_recovering or not self.registration.on_registered(ctx, sender, message):
             return
 
+        self._pass_on_lease(ctx)
         self.access.use(ctx, message.access)
         self.extensions.emit("registered", ctx, message)
         held = self.registration.confirmed_launches(sender, message)
@@ -428,7 +436,13 @@ class Agent(Actor):
     def on_ping(self, ctx: Context, sender: Address, message: Ping) -> None:
         """Answer the master's liveness check."""
         self.registration.on_ping(ctx, sender, message, self._pong())
+        self._pass_on_lease(ctx)
         self.uptime.check_disk(ctx)
+
+    def _pass_on_lease(self, ctx: Context) -> None:
+        lease = self.registration.lease
+        if lease is not None and not all(entry.pid for entry in self.workload.containers.values()):
+            ctx.send_at_once(CONTAINERIZER, RenewLease(lease))  # a slow disk must not cost the launches their lease
 
     def _pong(self) -> Pong:
         return Pong(

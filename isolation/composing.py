@@ -26,6 +26,7 @@ from ..protocol.messages.containers import (
     MeasureContainers,
     RecoverContainers,
     RecoveredContainer,
+    RenewLease,
     UpdateContainer,
     Usage,
     WriteFile,
@@ -263,6 +264,7 @@ class ComposingContainerizer:
 
     _ROUTES: dict[type[Message], Callable[[Any, Any], Iterable[str]]] = {
         LaunchContainer: _route_launch,
+        RenewLease: lambda self, _message: self._by_kind,
         FindDigest: _route_lookup,
         RecoverContainers: _route_recover,
         MeasureContainers: _route_measure,

@@ -7,6 +7,8 @@ launch    LaunchContainer: create the sandbox, fetch the URIs, apply the limits,
           ContainerStarted and later ContainerExited, or only ContainerFailed. A repeated request returns the known
           state; an id never runs twice. An unenforceable limit, an unknown container kind, or a published port that
           is not held gives ContainerFailed with the field and the fix
+lease     RenewLease, without a reply. A launch with a lease that is over when the command is about to start gives
+          ContainerFailed with the reason `host`, and leaves the task's output files alone (pipeline/leases.py)
 update    UpdateContainer: apply new resources and limits immediately, without a reply. Shrinking never kills a
           container, but one whose limits can no longer be enforced is killed. Ignored for exited or unknown containers
 kill      KillContainer: send TERM to all processes, then KILL after the grace period. A repeated request can only

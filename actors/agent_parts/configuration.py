@@ -178,7 +178,7 @@ class Configuration:
         files = (Uri(template.path.rpartition("/")[2], template.path, data=text.encode()) for template, text in pairs)
         uris = (*launch.command.uris, *files)
         command = replace(launch.command, argv=entry.command.argv, env=entry.command.env, uris=uris, templates=())
-        ctx.send(CONTAINERIZER, replace(launch, command=command, sent_us=ctx.now_us))
+        ctx.send(CONTAINERIZER, replace(launch, command=command))
         if not entry.services:
             del self._entries[run.container_id]
 

@@ -201,7 +201,8 @@ class Executors:
             launch = with_access(launch, self._workload.access, framework.info.principal, order.secrets)
             executor.requested_size = size_of(executor, self._workload, self._settings, ctx.node)
             launch = with_size(launch, executor.requested_size)
-            ctx.send(CONTAINERIZER, replace(launch, principal=framework.info.principal, sent_us=ctx.now_us))
+            launch = replace(launch, principal=framework.info.principal, lease=self._registration.lease)
+            ctx.send(CONTAINERIZER, launch)
             pull_ms = IMAGE_PULL_MS if command.image else 0
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms + pull_ms)
         elif executor.stopping or executor.must_stop:

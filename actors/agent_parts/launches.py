@@ -16,7 +16,7 @@ from ...protocol.access import Access
 from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local
 from ...protocol.job_keys import GANG_SECRET, SECRET_PREFIX
 from ...protocol.messages.access import SecretValue
-from ...protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
+from ...protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer, Lease
 from ...protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
 from ...protocol.messages.values.commands import OOM_KILLS_PROCESS
 from ...protocol.ownership import TRUSTED
@@ -151,7 +151,12 @@ def _off_host_network(launch: LaunchContainer) -> LaunchContainer:
 
 
 def command_container(
-    framework_id: FrameworkId, task: Task, command: Command, container_id: ContainerId, agent_id: AgentId
+    framework_id: FrameworkId,
+    task: Task,
+    command: Command,
+    container_id: ContainerId,
+    agent_id: AgentId,
+    lease: Lease | None = None,
 ) -> LaunchContainer:
     """Build the launch request for the container of a command task."""
     return LaunchContainer(
@@ -166,6 +171,7 @@ def command_container(
             environment.AGENT_ID: agent_id,
         },
         limits=task.limits,
+        lease=lease,
     )
 
 

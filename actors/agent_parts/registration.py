@@ -24,6 +24,7 @@ from ...protocol.messages.agents import (
     RunTasks,
 )
 from ...protocol.messages.base import Message
+from ...protocol.messages.containers import Lease
 from ...protocol.messages.records import AgentIdentityRecord
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
 from ...protocol.ownership import GONE, TRUSTED
@@ -55,6 +56,9 @@ cluster is, and a leader that has not replied at once is probably admitting thou
 MAX_REDIAL_US = 4_000_000
 """The longest pause after a master could not be reached. The back-off spares a busy leader, not an absent one, and an
 agent must be back before the leader gives it up after an outage."""
+LEASE_PERCENT = 90
+"""A lease lasts for this part of the ping timeout. The rest allows for the time that the ping was on its way."""
+UNFIT_POLL_US = 1_000_000
 _MIN_PING_TIMEOUT_MS = 100
 """Lower limit on the ping timeout that a master may set."""
 
@@ -78,6 +82,11 @@ class Registration:
         self.is_searching = False
         self.on_removed: Callable[[Context, str], None] = self.exit
         """Is called with a master's words when that master refuses the key of this agent because it is gone."""
+        self.is_unfit: Callable[[Context], bool] = lambda _ctx: False
+        """Whether the leader would only give this agent up again, so that the registration must wait."""
+        #: The lease for new launches; None before the first registration.
+        self.lease: Lease | None = None
+        self._admitted_us = 0
         self._settings = settings
         self._streams = streams
         self._build_request = build_request
@@ -204,6 +213,11 @@ class Registration:
     def _send_request(self, ctx: Context, term: Term = UNKNOWN_TERM) -> None:
         """Send a registration to the current candidate, adopting `term` if it is newer. Older leaders are ignored from
         then on: the reported state must stay accurate until the candidate receives it, however late."""
+        if self.is_unfit(ctx):
+            self._has_sent_request = False
+            ctx.set_timer(REGISTER_TIMER, UNFIT_POLL_US)
+            return
+
         self._has_sent_request = True
         self.term = max(self.term, term)
         self._has_new_agent_timeout = not self.agent_id and self.attempt != 0 and self._search.is_sure
@@ -301,6 +315,8 @@ class Registration:
         self._ping_timeout_us = max(message.ping_timeout_ms, _MIN_PING_TIMEOUT_MS) * 1_000
         ctx.cancel_timer(REGISTER_TIMER)
         self._await_ping(ctx)
+        self._admitted_us = message.admitted_us
+        self._renew_lease(ctx)
         ctx.watch(node_of(sender))
         ctx.log("registered", agent=message.agent_id, master=sender, term=message.term)
         return True
@@ -358,6 +374,8 @@ class Registration:
             self.term = message.term
             self._recovery_us = min(max(0, message.recovery_ms) * 1_000, self._backoff_us.longest)
             self._await_ping(ctx)
+            if not message.is_in_doubt:
+                self._renew_lease(ctx)
             # No master can dial an invited agent, or one behind NAT. So the next leader's call needs a link from here.
             for follower in message.followers:
                 ctx.watch(follower)
@@ -380,6 +398,9 @@ class Registration:
     def _await_ping(self, ctx: Context) -> None:
         self._ping_due_us = ctx.now_us + self._ping_timeout_us
         ctx.set_timer(PING_TIMER, self._ping_timeout_us)
+
+    def _renew_lease(self, ctx: Context) -> None:
+        self.lease = Lease(self._admitted_us, ctx.now_us + self._ping_timeout_us * LEASE_PERCENT // 100)
 
     def check_ping_deadline(self, ctx: Context) -> None:
         """Register again if the ping timer is overdue. An agent that has stood still reads old messages before its

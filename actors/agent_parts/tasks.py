@@ -339,7 +339,7 @@ class Tasks:
         elif is_on_disk:
             ctx.send_at_once(CONTAINERIZER, launch)  # it need not wait for a sync
         else:
-            ctx.send(CONTAINERIZER, replace(launch, sent_us=ctx.now_us))
+            ctx.send(CONTAINERIZER, launch)
 
     def _container_launch(
         self, ctx: Context, framework: HostedFramework, order: RunTasks, run: TaskRun, command: Command
@@ -347,7 +347,8 @@ class Tasks:
         """Return the order for the containerizer. Each addition copies it, so a task gets only those that it needs."""
         task = run.task
         agent_id = self._registration.identity.agent_id
-        launch = command_container(framework.framework_id, task, command, run.container_id, agent_id)
+        lease = self._registration.lease
+        launch = command_container(framework.framework_id, task, command, run.container_id, agent_id, lease)
         launch = with_share(launch, run, self._settings, self._registration, self._workload)
         if self._resources.volumes:
             launch = self._resources.bind(launch)

@@ -31,7 +31,7 @@ from ...protocol.ids import (
 )
 from ...protocol.messages.base import Message
 from ...protocol.messages.bounds import MAX_FEW
-from ...protocol.messages.health import DISK_HANGS, OBSTACLES
+from ...protocol.messages.health import DISK_HANGS, LAUNCHER, OBSTACLES
 from ...protocol.messages.hosts import HOST_STOPS, MachineId, Maintenance
 from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, claimed_properties, is_batch
 from ...protocol.messages.quotas import Quota
@@ -212,7 +212,7 @@ class ClusterState:
         self.withheld: dict[AgentId, frozenset[FrameworkId]] = {}
         #: the agents with one of the conditions in OBSTACLES
         self.impaired: set[AgentId] = set()
-        #: the condition, HOST_STOPS or DISK_HANGS, with which an agent's last absence began in this term
+        #: the condition, HOST_STOPS, LAUNCHER or DISK_HANGS, with which an agent's last absence began in this term
         self.absences: dict[AgentId, str] = {}
 
     def next_number(self) -> int:
@@ -233,6 +233,7 @@ class ClusterState:
 
         entry.info = record.info
         entry.key_id = record.key_id
+        entry.admitted_us = record.since_us
         self.host_kinds.put(entry.agent_id, entry.info)
         if entry.info.ephemeral:
             self.ephemeral[entry.agent_id] = entry
@@ -367,7 +368,7 @@ class ClusterState:
         self.impaired.discard(entry.agent_id)
         self.absences = {name: kind for name, kind in self.absences.items() if name in self.inactive_agents}
         self.absences.pop(entry.agent_id, None)
-        for kind in filter(entry.has_condition, (HOST_STOPS, DISK_HANGS)):
+        for kind in filter(entry.has_condition, (LAUNCHER, HOST_STOPS, DISK_HANGS)):
             self.absences[entry.agent_id] = kind
         self.vacating.pop(entry.agent_id, None)
         self.ephemeral.pop(entry.agent_id, None)

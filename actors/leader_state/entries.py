@@ -266,6 +266,8 @@ class AgentEntry(msgspec.Struct, eq=False):
     registration: str
     cordon: Cordon | None = None
     address: Address = Address("")
+    #: `AgentRecord.since_us`, which changes only when it returns after being unreachable
+    admitted_us: int = 0
     registered: bool = False
     #: times of its first registration and latest re-registration with this leader; 0: never
     registered_us: int = 0

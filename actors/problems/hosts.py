@@ -17,6 +17,7 @@ from ...protocol.messages.health import (
     FIREWALL,
     GPUS,
     HEALTH_CHECK,
+    LAUNCHER,
     NOEXEC,
     PYTHON,
     UNCHECKED,
@@ -41,7 +42,7 @@ DRAIN_GRACE_US = 600 * SECOND_US
 _CONDITIONS = {
     "disk-full": ("a full disk", "Free space on the file system of the agent's work directory."),
     "disk-read-only": ("a read-only disk", "Repair the file system, and mount it for writing."),
-    "launcher": ("a launcher that does not answer", "Read launcher/launcher.log in the agent's work directory."),
+    LAUNCHER: ("a launcher that does not answer", "Read launcher/launcher.log in the agent's work directory."),
     "recovery": ("not recovered its tasks", "Check the launcher and Docker on the host."),
     "work_directory": ("lost its work directory", "Move the directory back."),
     "address": ("lost its address", "Give the host its address back, or start the agent with the new one."),
@@ -93,6 +94,13 @@ _ABSENCES = {
         of_many="have disks that hang",
         text=_MAY_MOVE,
         remedy="Check the disk of the agent's work directory. The host returns by itself when the disk answers.",
+    ),
+    LAUNCHER: _Absence(
+        of_one="has a launcher that does not answer",
+        of_many="have launchers that do not answer",
+        text=_MAY_MOVE,
+        remedy="Look for a disk that hangs, and read launcher/launcher.log in the agent's work directory. The host "
+        "returns by itself when the launcher answers.",
     ),
 }
 """By the cause that the agent has told before its absence."""

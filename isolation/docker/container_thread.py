@@ -83,6 +83,8 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
     pulls: threading.Semaphore
     launch: LaunchContainer | None
     extra: dict[str, str]
+    start_error: Callable[[LaunchContainer], str | None] = lambda _launch: None
+    """Returns why the launch must not start any more."""
     cancelled: threading.Event = msgspec.field(default_factory=threading.Event)
     """Set when the launch is cancelled; nothing is started afterwards."""
     closed: threading.Event = msgspec.field(default_factory=threading.Event)
@@ -136,6 +138,8 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             state = self._engine.inspect(engine_id)
             if not state.has_started:
                 self._stop_if_cancelled(engine_id)
+                if problem := self.start_error(launch):
+                    raise IsolatorError("host", problem)
                 state = self._start(state)
         except (CommandError, ImageError, NoDisk) as error:
             raise IsolatorError("full" if getattr(error, "full", False) else "spawn", str(error)) from None

@@ -37,6 +37,7 @@ from ...protocol.messages.containers import (
     LaunchContainer,
     MeasureContainers,
     RecoverContainers,
+    RenewLease,
     ReportCondition,
     UpdateContainer,
     WriteFile,
@@ -51,14 +52,16 @@ from ..images.logins import login_of
 from ..images.registry import RegistryOptions, look_up_image
 from ..pipeline.command import CommandError
 from ..pipeline.digests import answer_lookup
-from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter, lateness_error, recovered_of
+from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter, recovered_of
 from ..pipeline.fetch import DEFAULT_SOURCES, Sources
 from ..pipeline.isolator import IsolatorError
+from ..pipeline.leases import Leases
 from ..pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
 from ..pipeline.peaks import Peaks
 from ..pipeline.ports import taken_port_error
 from ..pipeline.threads import Threads
 from ..pipeline.usage import Measurements, ProcessTrees
+from ..spawn_errors import LEASE_LOST
 from .container_thread import VANISHED_TRIES, ContainerThread, WatchOptions
 from .engine import Engine, EngineError, ignoring, open_engine
 from .processes import kill_container
@@ -188,6 +191,7 @@ class DockerContainerizer:
         self._listed = False
         self._away = ""
         self._waiting: list[Message] = []
+        self._leases = Leases()
         self._pulls = threading.Semaphore(MAX_PULLS)
 
     # -- the port ---------------------------------------------------------------------------------------------------
@@ -209,7 +213,7 @@ class DockerContainerizer:
             self._dispatch(message)
 
     def _dispatch(self, message: Message) -> None:
-        if self._listed:
+        if self._listed or isinstance(message, RenewLease):
             self._HANDLERS[type(message)](self, message)
         elif isinstance(message, LaunchContainer) and (self._away or len(self._waiting) >= MAX_WAITING):
             self._fail(message.container_id, "host", self._away or f"{MAX_WAITING} messages wait for the engine")
@@ -337,6 +341,7 @@ class DockerContainerizer:
     # -- launching --------------------------------------------------------------------------------------------------
 
     def _on_launch(self, message: LaunchContainer) -> None:
+        self._leases.note(message.lease)
         container_id = message.container_id
         failed = self._reporter.failed(container_id)
         known = self._containers.get(container_id)
@@ -351,8 +356,6 @@ class DockerContainerizer:
             self._fail(
                 container_id, "spawn", f"this agent holds {len(self._containers)} Docker containers, which is its limit"
             )
-        elif problem := lateness_error(message.sent_us, self._outlet.now_us()):
-            self._fail(container_id, "host", problem)
         elif problem := taken_port_error(message.command.ports):
             self._fail(container_id, "port", problem)
         else:
@@ -373,6 +376,9 @@ class DockerContainerizer:
         self._found.pop(container_id, None)
         self._slow_starts.add(container_id)
         self._begin(container_id, sandbox, message)
+
+    def _start_error(self, launch: LaunchContainer) -> str | None:
+        return self._leases.start_error(launch, self._outlet.now_us())
 
     def _starting_launch(self, container_id: ContainerId) -> LaunchContainer | None:
         container = self._containers.get(container_id)
@@ -396,7 +402,7 @@ class DockerContainerizer:
             self._calls.on_loop(lambda: self._on_watch(container_id, container, kind, what))
 
         container.watch = ContainerThread(
-            self._open, self._options, container_id, sandbox, tell, self._pulls, launch, extra
+            self._open, self._options, container_id, sandbox, tell, self._pulls, launch, extra, self._start_error
         )
         self._containers[container_id] = container
         container.watch.begin(recovered)
@@ -427,7 +433,7 @@ class DockerContainerizer:
                 self._signal(container_id, container)
         elif kind == "failed" and what.reason != "cancelled":
             assert isinstance(what, IsolatorError)
-            if what.reason == "host":  # first, so that the task is not sent here again
+            if what.reason == "host" and what.text != LEASE_LOST:  # first, so that the task is not sent here again
                 self._on_checked(str(what))
             # The engine may have created it before the connection was lost.
             self._calls.later("remove", partial(self._remove, container_id))
@@ -622,6 +628,7 @@ class DockerContainerizer:
 
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,
+        RenewLease: lambda self, message: self._leases.note(message.lease),
         UpdateContainer: _on_update,
         KillContainer: _on_kill,
         ForgetContainer: _on_forget,

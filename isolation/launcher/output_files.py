@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
 from ..inside import ROOT_LINKS, open_inside
+from .lease import LEASE
 from .program import OutputFileFields
 
 _DESCRIPTORS = {"stdout": 1, "stderr": 2}
@@ -19,12 +20,14 @@ _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC
 
 
-def redirect(files: list[OutputFileFields], redirect_stream: Callable[[int, int], object] = os.dup2) -> None:
+def redirect(
+    files: list[OutputFileFields], redirect_stream: Callable[[int, int], object] = os.dup2, lease: int = 0
+) -> None:
     """Redirect the streams of each OutputFile that can be created. The others stay in the sandbox, and the missing
-    receipt tells the submitter to fetch them."""
+    receipt tells the submitter to fetch them. Raises SpawnError if `lease` is over."""
     for file in files:
         with suppress(OSError), ExitStack() as stack:
-            descriptor = _create(stack, file)
+            descriptor = _create(stack, file, lease)
             notice = f"mesos-actor: this output is in {file['directory']}/{file['name']}\n"
             for stream in file["streams"]:
                 with suppress(OSError):  # only a hint for `logs`; the sandbox's disk may be full
@@ -34,7 +37,7 @@ def redirect(files: list[OutputFileFields], redirect_stream: Callable[[int, int]
             os.dup2(1, 2)
 
 
-def _create(stack: ExitStack, file: OutputFileFields) -> int:
+def _create(stack: ExitStack, file: OutputFileFields, lease: int) -> int:
     """Create the file and its receipt, and return the file's descriptor. Follows no link of /proc, and none at all
     below the directory. Raises OSError, above all if the marker is missing."""
 
@@ -55,12 +58,20 @@ def _create(stack: ExitStack, file: OutputFileFields) -> int:
     flags = _NEW_FILE
     series = _part(file.get("series", ""))
     is_continued = os.access(series, os.F_OK, dir_fd=marker)
+    earlier = None
     with suppress(FileNotFoundError):
-        if stat.S_ISREG((earlier := os.lstat(name, dir_fd=directory)).st_mode):
-            mode = _mode_like(earlier)
-            if is_continued and earlier.st_nlink == 1:
-                flags = flags & ~os.O_EXCL | os.O_NOFOLLOW | os.O_NONBLOCK  # it may be a link or a pipe by now
-            else:
+        earlier = os.lstat(name, dir_fd=directory)
+
+    with suppress(OSError):  # a harmless write, to wait here if the file system holds writes back
+        os.utime(".", dir_fd=marker)
+    LEASE.check(lease)
+
+    if earlier is not None and stat.S_ISREG(earlier.st_mode):
+        mode = _mode_like(earlier)
+        if is_continued and earlier.st_nlink == 1:
+            flags = flags & ~os.O_EXCL | os.O_NOFOLLOW | os.O_NONBLOCK  # it may be a link or a pipe by now
+        else:
+            with suppress(FileNotFoundError):
                 os.unlink(name, dir_fd=directory)  # an attempt on a lost agent may still be writing to it
     descriptor = held(os.open(name, flags, mode, dir_fd=directory))
     os.set_blocking(descriptor, True)

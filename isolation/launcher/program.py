@@ -21,10 +21,10 @@ from typing import Any, NamedTuple, NotRequired, TypedDict
 UMASK = 0o022
 """The file mode creation mask of tasks and exec sessions that ask for no other, whatever the agent's is."""
 
-SUPERVISION_FIELDS = frozenset(("team", "stop_signal", "reuse", "max_reused"))
-"""The fields that the launcher acts on itself. The new process needs none of them, so any path can support them."""
+SUPERVISION_FIELDS = frozenset(("team", "stop_signal", "reuse", "max_reused", "lease"))
+"""The fields that leave no mark on the new process, so any path can support them."""
 
-DISPENSABLE_FIELDS = frozenset(("output_capacity_bytes",))
+DISPENSABLE_FIELDS = frozenset(("output_capacity_bytes", "lease"))
 """Under an older launcher, the program starts without these. Otherwise an upgrade would break `mesos-actor run`."""
 
 
@@ -112,6 +112,8 @@ class Program(NamedTuple):
     """The CPU affinity of its processes; empty: the launcher's."""
     output_capacity_bytes: int = 0
     """The program waits while `out` or `err` holds this much (output_relay.py); 0: it writes to them directly."""
+    lease: int = 0
+    """The program starts only while the lease of this number lasts (lease.py); 0: at any time."""
 
     @property
     def is_of_a_team(self) -> bool:

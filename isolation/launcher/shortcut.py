@@ -15,12 +15,13 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from ..inside import ROOT_LINKS, closed_after, open_inside
+from .lease import LEASE
 from .program import Program, Shortcut
 from .soft_limits import raise_soft_limits
 
 SHORTCUT_FIELDS = frozenset(
     ("argv", "env", "cwd", "chdir", "out", "err", "user", "limits", "cgroup", "confine", "team", "reuse", "max_reused")
-) | {"processors"}
+) | {"processors", "lease"}
 """The fields that a shortcut stands in for, or that are applied before it runs. A program that sets any other field
 gets no shortcut."""
 
@@ -39,9 +40,9 @@ def with_shortcut(program: Program, shortcut: Shortcut) -> Program:
 
 
 @contextmanager
-def prepare(shortcut: Shortcut) -> Iterator[dict[str, str]]:
+def prepare(shortcut: Shortcut, lease: int) -> Iterator[dict[str, str]]:
     """Enter the program's directory, take its umask, limits and streams for a while, and yield its variables. Raises
-    OSError or ValueError."""
+    OSError or ValueError, and SpawnError if `lease` is over."""
     _create_files(shortcut)
     os.chdir(shortcut.directory)
 
@@ -53,8 +54,10 @@ def prepare(shortcut: Shortcut) -> Iterator[dict[str, str]]:
             original = undo.enter_context(closed_after(os.dup(stream)))
             undo.callback(os.dup2, original, stream)
 
-        _redirect_streams(shortcut)
-        yield shortcut.env | {name: path for name, path in shortcut.directory_env.items() if os.path.isdir(path)}
+        _redirect_streams(shortcut, lease)
+        env = shortcut.env | {name: path for name, path in shortcut.directory_env.items() if os.path.isdir(path)}
+        LEASE.check(lease)
+        yield env
 
 
 def _create_files(shortcut: Shortcut) -> None:
@@ -69,12 +72,12 @@ def _create_files(shortcut: Shortcut) -> None:
         os.link(target, path)
 
 
-def _redirect_streams(shortcut: Shortcut) -> None:
+def _redirect_streams(shortcut: Shortcut, lease: int) -> None:
     input_path, output_path, error_path = shortcut.streams
     with ExitStack() as opened:
         source = opened.enter_context(closed_after(_open_existing(input_path, os.O_RDONLY)))
         outputs = {
-            path: opened.enter_context(closed_after(_open_output(path, appends=shortcut.appends)))
+            path: opened.enter_context(closed_after(_open_output(path, lease, appends=shortcut.appends)))
             for path in {output_path, error_path}
         }
 
@@ -83,7 +86,7 @@ def _redirect_streams(shortcut: Shortcut) -> None:
             os.dup2(descriptor, stream)
 
 
-def _open_output(path: str, *, appends: bool) -> int:
+def _open_output(path: str, lease: int, *, appends: bool) -> int:
     directory = os.path.dirname(path)
     if not os.path.isdir(directory):
         os.makedirs(directory, exist_ok=True)
@@ -92,6 +95,7 @@ def _open_output(path: str, *, appends: bool) -> int:
     try:
         return os.open(path, flags | os.O_CREAT | os.O_EXCL, 0o666)
     except FileExistsError:
+        LEASE.check(lease)  # the failed attempt has waited for the file system
         return _open_existing(path, flags if appends else flags | os.O_TRUNC)
 
 

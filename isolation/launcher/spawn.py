@@ -21,6 +21,7 @@ from typing import Any, NoReturn, TypeVar
 from ..portable_calls import spawn_in_session
 from ..spawn_errors import SpawnError, error_text, step
 from .cgroup_members import write_file
+from .lease import LEASE
 from .local_disks import is_on_local_disks
 from .program import SUPERVISION_FIELDS, Program, Shortcut, limit_number
 
@@ -129,12 +130,19 @@ def change_directory(path: str) -> None:
 
 def _posix_spawn(file: str, argv: list[str], program: Program, stdin: int) -> int:
     nothing = (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0)
-    actions = (
-        nothing if stdin < 0 else (os.POSIX_SPAWN_DUP2, stdin, 0),
-        (os.POSIX_SPAWN_OPEN, 1, program.out, OUTPUT_FLAGS, 0o644),
-        (os.POSIX_SPAWN_OPEN, 2, program.err, OUTPUT_FLAGS, 0o644),
-    )
-    return spawn_in_session(file, argv, program.env, actions, RESET_SIGNALS)
+    actions: list[tuple[object, ...]] = [nothing if stdin < 0 else (os.POSIX_SPAWN_DUP2, stdin, 0)]
+    opened = []
+    try:
+        # Opened here, because the child could not look at the lease after waiting for the disk.
+        for stream, name in ((1, program.out), (2, program.err)):
+            opened.append(os.open(name, OUTPUT_FLAGS, 0o644))
+            actions.append((os.POSIX_SPAWN_DUP2, opened[-1], stream))
+
+        LEASE.check(program.lease)
+        return spawn_in_session(file, argv, program.env, actions, RESET_SIGNALS)
+    finally:
+        for descriptor in opened:
+            os.close(descriptor)
 
 
 def _is_for_the_shell(file: str) -> bool:
@@ -351,12 +359,12 @@ def _limit(program: Program) -> None:
         raise SpawnError("spawn", f"cannot set the resource limits {raised}: {error_text(error)}") from None
 
 
-def _execute_shortcut(shortcut: Shortcut | None) -> None:
+def _execute_shortcut(shortcut: Shortcut | None, lease: int) -> None:
     """Returns only if the task's own command must run, which meets the same error and reports it."""
     if shortcut is not None:
         from .shortcut import prepare
 
-        with contextlib.suppress(OSError, ValueError), prepare(shortcut) as env:
+        with contextlib.suppress(OSError, ValueError), prepare(shortcut, lease) as env:
             os.execve(shortcut.argv[0], shortcut.argv, env)
 
 
@@ -375,6 +383,14 @@ def _seems_executable(file: str) -> bool:
     # For the kernel, a carriage return is part of the name.
     interpreter, _, _ = line[2:].replace(b"\t", b" ").strip(b" \n").partition(b" ")
     return os.access(interpreter, os.X_OK)
+
+
+def check_lease_for(file: str, lease: int) -> None:
+    """Raise SpawnError unless `file` may still be executed once its file system has answered."""
+    if lease:
+        with contextlib.suppress(OSError, ValueError):  # the exec meets the same error, and reports it
+            _seems_executable(file)
+        LEASE.check(lease)
 
 
 def _execute_wrapper(program: Program, file: str) -> None:
@@ -434,10 +450,11 @@ def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int)
         if program.output_files:
             from .output_files import redirect
 
-            redirect(program.output_files, redirect_stream)
+            redirect(program.output_files, redirect_stream, program.lease)
         os.umask(program.umask)
         bind_to_processors(program.processors)
-        _execute_shortcut(program.shortcut)
+        _execute_shortcut(program.shortcut, program.lease)
+        check_lease_for(file, program.lease)
         _execute_wrapper(program, file)
         try:
             execute(file, program.argv, program.env)

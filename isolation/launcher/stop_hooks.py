@@ -38,6 +38,7 @@ def hook_of(program: Program) -> Program | None:
         err=".stop-hook.err",
         wrapper=[],
         shortcut=None,
+        lease=0,
     )
 
 

@@ -21,6 +21,7 @@ from ...protocol.environment import FORKABLE, PYTHON
 from ..portable_calls import pidfd_open, spawn_in_session
 from ..spawn_errors import SpawnError, step
 from ..zygote import request_fork, serve, show_as
+from .lease import LEASE
 from .program import SUPERVISION_FIELDS, Program, decode_program, encode_program
 from .spawn import OUTPUT_FLAGS, enter_cgroup, spawn
 from .wire import pack, unpacker
@@ -106,6 +107,8 @@ class Zygotes:
         """Like `spawn.spawn`, but from a zygote if one is ready for `program`."""
         if (key := _key_of(program)) is None or (zygote := self._zygotes.get(key)) is None or not zygote.pid:
             return spawn(program, stdin)
+
+        LEASE.check(program.lease)
         try:
             with request_fork(zygote.control) as connection:
                 connection.settimeout(FORK_LIMIT_S)

@@ -26,10 +26,10 @@ from ...protocol.messages.containers import (
     MeasureContainers,
     RecoverContainers,
     RecoveredContainer,
+    RenewLease,
     UpdateContainer,
     WriteFile,
 )
-from ...protocol.messages.health import DISK_SLOW_US
 from ...protocol.messages.values import Statistics
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
@@ -39,6 +39,7 @@ from .peaks import Reading
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (
         LaunchContainer,
+        RenewLease,
         UpdateContainer,
         KillContainer,
         WriteFile,
@@ -55,17 +56,6 @@ _SIGKILL = 9
 NOT_KNOWN = "no such container is known here"
 NEVER_RAN = "killed before its command ran"
 RECORD_LOST = "the launcher's record of it is damaged; whether it ran cannot be known"
-
-
-def lateness_error(since_us: int, now_us: int) -> str | None:
-    """Return why a launch that has waited for the disk since then must not start; None if it may, or `since_us` is 0.
-
-    The task may have run elsewhere meanwhile, and a second start could overwrite its output on a shared file system.
-    """
-    waited_us = now_us - since_us
-    if not since_us or waited_us < DISK_SLOW_US:
-        return None
-    return f"the launch has waited {waited_us // 1_000_000} s for the host's disk; nothing was started"
 
 
 def exit_of(event: dict[str, Any]) -> ContainerExited:

@@ -146,11 +146,12 @@ def _start(program: Program, streams: list[int], init: Init | None) -> int:
         spawn.change_directory(program.chdir or program.cwd)
 
     if program.shortcut is not None:
-        with shortcut.prepare(program.shortcut) as env:
+        with shortcut.prepare(program.shortcut, program.lease) as env:
             return spawn_in_session(program.shortcut.argv[0], program.shortcut.argv, env, [])
 
     file = spawn.resolve(program.argv[0], program.env.get("PATH") or spawn.DEFAULT_PATH)
-    redirect(program.output_files)
+    redirect(program.output_files, lease=program.lease)
+    spawn.check_lease_for(file, program.lease)
     if init is not None:
         init.prepare(program)
     os.umask(program.umask)

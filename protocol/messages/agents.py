@@ -189,6 +189,8 @@ class Registered(Message, frozen=True):
     """Whether the agent should record its tasks for the history; see ReportHistory."""
     task_number: int = 0
     """As in RunTasks."""
+    admitted_us: int = 0
+    """When the agent has joined, or last returned after being unreachable. Every leader names the same time."""
 
 
 class RegistrationPartReceived(Message, frozen=True):
@@ -236,6 +238,8 @@ class Ping(Message, frozen=True):
     registrations over this time, and wait longer for the reply."""
     followers: Many[Id[Node]] = ()
     """The other masters that answer. The agent keeps a link to each, over which the next leader can call it."""
+    is_in_doubt: bool = False
+    """The leader misses the agent's last answer, or does not count it. Such a ping does not renew the agent's lease."""
 
 
 class RunTasks(Message, frozen=True):

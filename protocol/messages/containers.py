@@ -23,6 +23,21 @@ from .values import NO_LIMITS, Check, Command, ContainerSpec, FrameworkInfo, Out
 # -- agent to containerizer -----------------------------------------------------------------------------------------
 
 
+class Lease(Value, frozen=True):
+    """Until when the leader will not give the host up, and so will not run the host's tasks elsewhere."""
+
+    admitted_us: int
+    """`Registered.admitted_us`. Once that has changed, the launches of the earlier leases never start."""
+    until_us: int
+    """On the agent's clock."""
+
+
+class RenewLease(Message, frozen=True):
+    """Extends the lease of the launches that have not started yet. Has no answer."""
+
+    lease: Lease
+
+
 class LaunchContainer(Message, frozen=True):
     """Create the sandbox, fetch the URIs and start the command in a new session. Answer: ContainerStarted or
     ContainerFailed, then ContainerExited. If the id is already known, the answer is that container's current state."""
@@ -67,8 +82,8 @@ class LaunchContainer(Message, frozen=True):
     """Variables that the command's own environment overrides."""
     needs_personal_account: bool = False
     """Fail the launch if its user is root, the agent's user or a system account. Set for `:own`."""
-    sent_us: int = 0
-    """When the agent sent it, if it had to wait for the agent's records. A launch that arrives much later fails."""
+    lease: Lease | None = None
+    """The command starts only while this lease lasts, with its renewals. Otherwise the launch fails as `host`."""
 
     @property
     def avoids_loopback(self) -> bool:

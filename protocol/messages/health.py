@@ -5,6 +5,7 @@ from itertools import pairwise
 
 from ..ids import ContainerId, Term
 from .base import Message, Value
+from .values import Condition
 
 HEALTH_CHECK = "health-check"
 """The condition of a host whose operator's program has failed."""
@@ -25,8 +26,11 @@ PYTHON = "python"
 DISK_HANGS = "disk-hangs"
 """The condition of a host whose agent has waited for a write for DISK_SLOW_US."""
 DISK_SLOW_US = 30_000_000
-DISK_PATIENCE_US = 150_000_000
-"""After this long with that condition, the host counts as silent. A busy disk can take a minute or two for a sync."""
+LAUNCHER = "launcher"
+"""The condition of a host whose launcher does not answer, or does not start."""
+PATIENCE_US = {DISK_HANGS: 150_000_000, LAUNCHER: 245_000_000}
+"""With these conditions a host can neither start a task nor report an end, so after this long it counts as silent. A
+busy disk can take a minute or two for a sync, and the agent first tries to replace its launcher."""
 CRASHES = "crashes"
 """The condition of a host that rests after MAX_CRASHES crashes within a day."""
 MAX_CRASHES = 3
@@ -37,6 +41,12 @@ OBSTACLES = {
     ENGINE: "the host's Docker Engine does not answer",
 }
 """The conditions that keep only some jobs away from a host, and what such a job is told."""
+
+
+def has_lasted_too_long(condition: Condition, agent_now_us: int) -> bool:
+    """Whether the host counts as silent because of this condition."""
+    patience_us = PATIENCE_US.get(condition.kind)
+    return patience_us is not None and agent_now_us - condition.since_us >= patience_us
 
 
 def rest_us(crashes_us: Sequence[int]) -> int:

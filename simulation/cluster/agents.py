@@ -227,6 +227,11 @@ class SimAgent:
         """Whether its launcher stands still."""
         return self._containerizer is not None and self._containerizer.is_stopped
 
+    @property
+    def does_launcher_wait_for_disk(self) -> bool:
+        """Whether its launcher stands still, and cannot be woken."""
+        return self._containerizer is not None and self._containerizer.waits_for_disk
+
     def crash_container(self, container_id: ContainerId) -> None:
         """Let a container's process die of SIGSEGV.
 
@@ -323,9 +328,9 @@ class SimAgent:
         if self._containerizer is not None and number:
             self._containerizer.process_ended(container_id, exit_status=None, signal=number)
 
-    def _stuck(self, stuck: bool) -> None:
+    def _stuck(self, stuck: bool, waits_for_disk: bool = False) -> None:
         if self._containerizer is not None:
-            self._containerizer.stop() if stuck else self._containerizer.resume()
+            self._containerizer.stop(waits_for_disk=waits_for_disk) if stuck else self._containerizer.resume()
 
     def _power_on(self) -> FakeContainerizer:
         self._containerizer = FakeContainerizer(self.survivors, self._run_of, self._next_fate, self)

@@ -76,9 +76,11 @@ def _draw_fault_of_master(rng: random.Random, masters: list[str], at_us: int, la
 
 def _draw_fault_of_host(rng: random.Random, hosts: list[str], at_us: int, lasts_us: int) -> list[AnyFault]:
     host = rng.choice(hosts)
-    match rng.choices(("hanging disk", "crashes", "switch", "other"), (2, 2, 1, 5))[0]:
+    match rng.choices(("hanging disk", "crashes", "switch", "other", "launcher"), (2, 2, 1, 4, 1))[0]:
         case "hanging disk":
             return [SlowSync(host, rng.randrange(3, 12), lasts_us)]
+        case "launcher":
+            return [Stuck(host, at_us, lasts_us, waits_for_disk=True)]
         case "crashes":
             times_us = range(at_us, at_us + lasts_us, rng.choice((25, 70)) * SECOND_US)
             return [Crash(host, time_us, 5 * SECOND_US, machine=True) for time_us in times_us]

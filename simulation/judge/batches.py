@@ -30,6 +30,7 @@ def check_batches(facts: Facts) -> Iterator[Breach]:
         group = facts.shape_of(attempts[0])
         if isinstance(group, Group):
             yield from _check_attempts(facts, instance, group, attempts)
+            yield from _check_late_starts(facts, instance, attempts)
             yield from _check_replaced(facts, instance, attempts)
             yield from _check_restarts(facts, instance, group, attempts)
 
@@ -66,6 +67,18 @@ def _check_attempts(facts: Facts, instance: Instance, group: Group, attempts: li
             yield Breach(Promise.SUCCESS_COUNTS_ONCE, later.start_s, text)
         elif exemption is Exemption.END_WAS_NOT_HEARD and _had_returned(facts, earlier, later):
             text += ", which was back"
+            yield Breach(Promise.SUCCESS_COUNTS_ONCE, later.start_s, text)
+
+
+def _check_late_starts(facts: Facts, instance: Instance, attempts: list[Process]) -> Iterator[Breach]:
+    """No outage lets an attempt begin after its replacement, whose output it could overwrite."""
+    if facts.record.restores:
+        return  # a backup counts the attempts from an earlier number
+
+    for earlier, later in pairwise(attempts):
+        # The ids of an instance's attempts differ only in a number at their end.
+        if (len(later.task_id), later.task_id) < (len(earlier.task_id), earlier.task_id):
+            text = f"{instance} was started on {later.host} as {later.task_id}, after its replacement {earlier.task_id}"
             yield Breach(Promise.SUCCESS_COUNTS_ONCE, later.start_s, text)
 
 

@@ -194,7 +194,7 @@ class Trouble(msgspec.Struct, eq=False):
     end_s: float = NEVER
     is_power_cut: bool = False
     is_heard: bool = False
-    """For AWAY: the agent still answers and writes, so the host keeps its tasks. Its launcher stands still, or its disk
+    """For AWAY: the agent still answers and writes, so the host keeps its tasks. Its launcher is stopped, or its disk
     is full."""
 
 

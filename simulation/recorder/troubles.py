@@ -131,7 +131,7 @@ class Troubles:
         name = agent.name
         now_s = self._sim.now_s
         is_lost = not agent.host.up and (agent.host.gone or agent.settings.ephemeral)
-        is_silent = not self._answers(agent.host, masters) or not agent.up
+        is_silent = not self._answers(agent.host, masters) or not agent.up or agent.does_launcher_wait_for_disk
         is_hampered = agent.host.disk_full or agent.is_launcher_stuck
         self._set(TroubleKind.AWAY, name, is_silent and not is_lost)
         self._set(TroubleKind.AWAY, name, is_hampered and not is_silent, is_heard=True)

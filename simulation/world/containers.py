@@ -15,7 +15,8 @@ import msgspec
 
 from ...isolation.disk.fullness import Space
 from ...isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES, WAKE_PROBES
-from ...isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter, lateness_error, recovered_of
+from ...isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter, recovered_of
+from ...isolation.pipeline.leases import Leases
 from ...protocol.environment import INDEX, LAUNCH, TASK_ID
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from ...protocol.messages.base import Message
@@ -45,6 +46,7 @@ from ...protocol.messages.containers import (
     RecoverContainers,
     Removal,
     RemovalsFound,
+    RenewLease,
     ReportCondition,
     RoomMade,
     SyncFiles,
@@ -52,6 +54,7 @@ from ...protocol.messages.containers import (
     Usage,
     WriteFile,
 )
+from ...protocol.messages.health import LAUNCHER
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
 from ...protocol.retention import Action, decide_what_goes, wanted_room
@@ -301,7 +304,7 @@ class FakeContainerizer:
         self._runs = runs
         self._fates = fates
         self._processes = processes
-        self._closed = self._stopped = False
+        self._closed = self._stopped = self._waits_for_disk = False
         self._probes = 0
         #: queued requests in order, each with the container that it would launch
         self._waiting: list[tuple[ContainerId | None, Callable[[], None]]] = []
@@ -309,6 +312,7 @@ class FakeContainerizer:
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
         self._ends = ExitReporter(outlet, self._exits)
+        self._leases = Leases()
         self._pulls = FakePulls(
             self._survivors.images, self._true_us, self._later, partial(outlet.send, local("agent"))
         )
@@ -317,7 +321,7 @@ class FakeContainerizer:
             self._watch(container_id)
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        if self._stopped:
+        if self._stopped and not isinstance(message, RenewLease):
             launched = message.container_id if isinstance(message, LaunchContainer) else None
             self._waiting.append((launched, lambda: self.on_message(sender, cause, principal, message)))
         elif handler := self._ends.handler_of(sender, principal, message, self._HANDLERS):
@@ -363,14 +367,13 @@ class FakeContainerizer:
     def _on_launch(self, message: LaunchContainer) -> None:
         container_id = message.container_id
         known = self._survivors.containers.get(container_id)
+        self._leases.note(message.lease)
         if failed := self._ends.failed(container_id):
             self._ends.send(failed)
         elif known is not None:
             self._ends.send(ContainerStarted(container_id, known.pid, known.run.image))
             if known.ended:
                 self._ends.send(known.exited)
-        elif problem := lateness_error(message.sent_us, self._outlet.now_us()):
-            self._ends.report_failure(container_id, "host", problem)
         elif self._pulls.lacks(message.command.image):
             self._pulls.wait(message, self._outlet.now_us(), partial(self._on_pulled, message))
         else:
@@ -385,6 +388,10 @@ class FakeContainerizer:
 
     def _launch(self, message: LaunchContainer) -> None:
         container_id = message.container_id
+        if problem := self._leases.start_error(message, self._outlet.now_us()):
+            self._ends.report_failure(container_id, "host", problem)
+            return
+
         fate = self._fates(self._survivors.launches)
         self._survivors.launches += 1
         run = self._runs(message)
@@ -495,8 +502,13 @@ class FakeContainerizer:
     def is_stopped(self) -> bool:
         return self._stopped
 
-    def stop(self) -> None:
-        """SIGSTOP."""
+    @property
+    def waits_for_disk(self) -> bool:
+        return self._stopped and self._waits_for_disk
+
+    def stop(self, *, waits_for_disk: bool = False) -> None:
+        """SIGSTOP, or a wait for a disk, which no signal of the agent ends."""
+        self._waits_for_disk = waits_for_disk or self.waits_for_disk
         if not self._stopped:
             self._stopped = True
             self._probes = 0
@@ -506,7 +518,7 @@ class FakeContainerizer:
         """SIGCONT: handle all queued requests."""
         if self._stopped:
             self._stopped = False
-            self._outlet.send(local("agent"), ReportCondition("launcher"))
+            self._outlet.send(local("agent"), ReportCondition(LAUNCHER))
             waiting, self._waiting = self._waiting, []
             for _, call in waiting:
                 call()
@@ -515,11 +527,11 @@ class FakeContainerizer:
         if not self._stopped:
             return
         self._probes += 1
-        if self._probes > WAKE_PROBES:
+        if self._probes > WAKE_PROBES and not self._waits_for_disk:
             self.resume()
             return
         if self._probes >= SILENT_PROBES:
-            self._outlet.send(local("agent"), ReportCondition("launcher", "it does not answer", blocks_launches=True))
+            self._outlet.send(local("agent"), ReportCondition(LAUNCHER, "it does not answer", blocks_launches=True))
         if self._probes >= LATE_PROBES:
             for container_id in [container_id for container_id, _ in self._waiting if container_id is not None]:
                 self._ends.report_failure(container_id, "host", "the launcher does not answer; nothing was started")
@@ -642,6 +654,7 @@ class FakeContainerizer:
 
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,
+        RenewLease: lambda self, message: self._leases.note(message.lease),
         UpdateContainer: _on_update,
         KillContainer: _on_kill,
         ForgetContainer: _on_forget,

@@ -449,14 +449,17 @@ class Stuck(Fault, frozen=True):
         host: The host that it strikes.
         at_us: When, in microseconds since the start.
         lasts_us: For how many microseconds. None: until `calm`.
+        waits_for_disk: The launcher waits for a disk other than the work directory's, so the agent cannot wake it.
     """
 
     host: str
     at_us: int
     lasts_us: int | None = None
+    waits_for_disk: bool = False
 
     def text(self) -> str:
-        return f"the launcher of {self.host} stands still from {_moment(self.at_us)} {_until(self.lasts_us)}"
+        does = "waits for a disk" if self.waits_for_disk else "stands still"
+        return f"the launcher of {self.host} {does} from {_moment(self.at_us)} {_until(self.lasts_us)}"
 
 
 class Kill(Fault, frozen=True):

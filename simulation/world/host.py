@@ -107,7 +107,7 @@ class SimFiles:
 class OnStuck(Protocol):
     """Freezes or resumes the launcher of an agent's machine."""
 
-    def __call__(self, *, stuck: bool) -> None: ...
+    def __call__(self, *, stuck: bool, waits_for_disk: bool = False) -> None: ...
 
 
 class Host(Machine):

@@ -316,7 +316,7 @@ class World:
             case faults.Copy() if host.when_copied is not None and host.incarnation:
                 host.when_copied()
             case faults.Stuck() if host.when_stuck is not None and host.incarnation:
-                host.when_stuck(stuck=True)
+                host.when_stuck(stuck=True, waits_for_disk=fault.waits_for_disk)
             case faults.Kill() | faults.Drain() | faults.Preempt():
                 return self.on_eviction(fault)
             case _:

@@ -22,7 +22,7 @@ from ....protocol.messages.agents import (
     ShutdownFramework,
 )
 from ....protocol.messages.clients import MarkAgentGone
-from ....protocol.messages.health import DISK_HANGS, DISK_PATIENCE_US, OBSTACLES
+from ....protocol.messages.health import DISK_HANGS, LAUNCHER, OBSTACLES, has_lasted_too_long
 from ....protocol.messages.registry import (
     AgentRecord,
     Committed,
@@ -115,11 +115,6 @@ def due_kills(agent: AgentEntry) -> list[tuple[FrameworkId, TaskId, int]]:
     return due
 
 
-def _hangs_too_long(condition: Condition, agent_now_us: int) -> bool:
-    """An agent that cannot write can neither start a task nor report an end, so its answers no longer count."""
-    return condition.kind == DISK_HANGS and agent_now_us - condition.since_us >= DISK_PATIENCE_US
-
-
 class AgentFailures(TermPart):
     """Detects and handles disconnected and lost agents."""
 
@@ -167,8 +162,11 @@ class AgentFailures(TermPart):
         away = Ping(self.term.number, connected=False)
         for agent_id in due:
             entry = self.cluster.agents[agent_id]
-            if entry.address:
-                ctx.send(entry.address, here if entry.connected else away)
+            if entry.connected:
+                is_in_doubt = self.liveness.missed(agent_id) > 1 or self.is_busy(agent_id)
+                ctx.send(entry.address, replace(here, is_in_doubt=True) if is_in_doubt else here)
+            elif entry.address:
+                ctx.send(entry.address, away)
             if may_blame and entry.connected and (entry.tasks or entry.executors):
                 self._repeat_unconfirmed(ctx, entry)
         if not may_blame:
@@ -191,7 +189,11 @@ class AgentFailures(TermPart):
             self._give_up(ctx, agent_id, why)
 
     def _why_silent(self, agent: AgentEntry) -> str:
-        return "its disk hangs" if agent.has_condition(DISK_HANGS) else f"{self.settings.max_missed_pings} pings missed"
+        if agent.has_condition(DISK_HANGS):
+            return "its disk hangs"
+        if agent.has_condition(LAUNCHER):
+            return "its launcher does not answer"
+        return f"{self.settings.max_missed_pings} pings missed"
 
     @handles(Followers, sender=Sender.PORT)
     def on_followers(self, _ctx: Context, _sender: Address, message: Followers) -> None:
@@ -316,7 +318,7 @@ class AgentFailures(TermPart):
     def on_pong(self, ctx: Context, entry: AgentEntry, message: Pong) -> None:
         if entry.agent_id != message.agent_id:
             return
-        if not any(_hangs_too_long(condition, ctx.now_us - entry.shift_us) for condition in message.conditions):
+        if not any(has_lasted_too_long(condition, ctx.now_us - entry.shift_us) for condition in message.conditions):
             self.liveness.answered(message.agent_id)
         if entry.challenge is not None:
             entry.challenge = (entry.challenge[0], entry.challenge[1], True)

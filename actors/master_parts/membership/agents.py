@@ -600,6 +600,7 @@ class Agents(TermPart):
                 self.cluster.access.agent_table,
                 self.term.keeps_history,
                 self.cluster.last_number,
+                entry.admitted_us,
             ),
         )
         if len(missing) < len(joined.missing):

@@ -53,6 +53,53 @@ def test_a_launch_that_has_waited_for_the_disk_does_not_start_after_its_replacem
     assert {run.host for run in runs_of(sim, "")} == {"agent1"}
 
 
+@pytest.mark.parametrize("work", WORK)
+def test_work_leaves_a_launcher_that_waits_for_a_disk_and_the_host_returns_once(work: str) -> None:
+    sim = hosts("cpus:1")
+    sim.play([WORK[work]])
+    sim.faults.add(faults.Stuck("agent0", 20_000_000, 600_000_000, waits_for_disk=True))
+    sim.run(30)
+    sim.add_agent("cpus:1;mem:1024;ports:[1000-1099]")
+    sim.run(285)
+    assert runs_of(sim, "")[-1].host == "agent1"
+
+    for _ in range(30):
+        sim.run(10)
+        assert "Jobs may now run this host's tasks elsewhere" in problems(sim)
+        assert "has a launcher that does not answer" in problems(sim)
+
+    sim.run(15)
+    assert not problems(sim)
+    assert not sim.agents[0].running()
+
+
+def pulling_host() -> SimCluster:
+    """The task's pull on agent0 ends after 90 s. The other host has the image."""
+    sim = hosts("cpus:1")
+    sim.play([batch(0, "job", 5, container={"image": "sim-pull:90"})])
+    sim.run(10)
+    sim.add_agent("cpus:1;mem:1024").survivors.images.stored.add("sim-pull:90")
+    return sim
+
+
+@pytest.mark.parametrize("one_way", [False, True])
+@pytest.mark.parametrize("at_s", [20, 50, 60])
+def test_a_pull_that_ends_on_a_lost_host_starts_nothing(at_s: int, one_way: bool) -> None:
+    sim = pulling_host()
+    sim.faults.add(faults.Cut("agent0", sim.masters[0].name, at_s * 1_000_000, 100_000_000, one_way=one_way))
+    sim.run(200)
+
+    assert [run.host for run in runs_of(sim, "")] == ["agent1"]
+
+
+def test_a_pull_outlasts_an_absence_of_the_leader() -> None:
+    sim = pulling_host()
+    sim.faults.crash(sim.masters[0], at_s=20, restart_after_s=45)
+    sim.run(100)
+
+    assert [(run.task_id, run.host) for run in runs_of(sim, "")] == [("t.0", "agent0")]
+
+
 @pytest.mark.parametrize("at_s", [3, 9], ids=["before a ping", "after a ping"])
 def test_an_agent_that_has_stood_still_starts_no_task_that_was_replaced(at_s: float) -> None:
     sim = hosts("cpus:1")

@@ -235,6 +235,7 @@ def test_agents_are_pinged_and_stay_as_long_as_they_answer() -> None:
     world = World(QUICK)
     agent_id = world.agent()
     world.take(A, Ping)
+    world.deliver(A, Pong(agent_id))
 
     for _ in range(10):
         world.advance(1_000)

@@ -21,12 +21,13 @@ from mesos_actor.isolation.launcher.wire import (
     LISTING_CHUNK,
     LOCK_NAME,
     MAX_FRAME_BYTES,
+    PROBE_US,
     SILENT_PROBES,
     pack,
 )
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.containers import Lease, ReportCondition
 
 TRUE = Program(["true"], {}, "/")
 
@@ -195,6 +196,44 @@ def test_a_launcher_that_does_not_answer_is_told_and_its_launches_go_elsewhere(t
     client._read()
     assert outlet.go_on() == [("launcher", "")]
     assert outlet.go_on() == []
+    client.close()
+    launcher.close()
+
+
+@pytest.mark.parametrize("cause", ["silent launcher", "new admission"])
+def test_launches_that_were_given_up_get_no_later_lease(tmp_path: Path, cause: str) -> None:
+    client, outlet, launcher = connected(tmp_path, [])
+    client.flush = Mock()  # type: ignore[method-assign]
+    until_us = outlet.now_us() + 3_600_000_000
+    client.use_lease(Lease(1, until_us))
+    client.launch("early", TRUE)
+    lease, *_, early = said(client)
+    assert early["lease"] == lease["number"]
+    assert lease["until_s"] <= time.monotonic() + LATE_PROBES * PROBE_US / 1_000_000
+
+    if cause == "new admission":
+        client.use_lease(Lease(2, until_us))
+    else:
+        for _ in range(LATE_PROBES + 1):
+            outlet.go_on()
+        launcher.send(pack({"k": "pong"}))
+        client._read()
+    client.launch("late", TRUE)
+
+    *_, lease, late = said(client)
+    assert late["lease"] == lease["number"] != early["lease"]
+    assert lease["until_s"] > time.monotonic()
+    client.close()
+    launcher.close()
+
+
+def test_a_launcher_without_leases_is_told_of_none(tmp_path: Path) -> None:
+    client, outlet, launcher = connected(tmp_path, [])
+    client._on_message({"k": "welcome", "pid": 77, "fields": sorted(FIELDS - {"lease"})})
+    client.use_lease(Lease(1, outlet.now_us() + 10_000_000))
+    client.launch("a", TRUE)
+
+    assert [(message["k"], "lease" in message) for message in said(client)] == [("launch", False)]
     client.close()
     launcher.close()
 

@@ -11,6 +11,7 @@ import shutil
 import signal
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -82,6 +83,8 @@ spawn.spawn_in_session = lambda file, argv, env, *rest: real(file, argv, env | {
 """
 """The first task gets a reused container already, an ordinary file serves as a cgroup, and posix_spawn shows."""
 
+LEASE = 7
+
 
 class Sample(NamedTuple):
     """A value of a field, and the lines of `OBSERVER` that it changes."""
@@ -118,6 +121,7 @@ def samples(top: Path, base: Program) -> dict[str, Sample]:
         "team": Sample("ann", {}),
         "reuse": Sample("another job", {}),
         "max_reused": Sample(100, {}),
+        "lease": Sample(LEASE, {}),
     }
 
 
@@ -174,6 +178,24 @@ class Bench:
         self.host.start_as_subreaper(PATCHES)
         self._link = self.host.link()
         self._link.greet()
+        self.renew_lease(LEASE, 3_600)
+
+    def renew_lease(self, number: int, left_s: float) -> None:
+        self._link.say(k="lease", number=number, until_s=time.monotonic() + left_s)
+
+    def launch_in_vain(self, program: Program, path: str) -> tuple[str, str, str]:
+        """Launch `program` over an earlier attempt's output. Returns the answer, its reason, and that output."""
+        self._renew_files()
+        output = self._task / "file"
+        output.write_text("a result")
+        if path == "shortcut":
+            streams = [os.devnull, str(output), str(output)]
+            program = with_shortcut(program, shortcut_for(program)._replace(streams=streams, appends=False))
+
+        self._link.say(k="launch", id="c", **encode_program(program))
+        answer = self._link.hear()
+        assert not (self._task / "seen").exists()
+        return answer["k"], answer.get("reason", ""), output.read_text()
 
     def observe(self, program: Program, path: str) -> tuple[list[str], dict[str, str]]:
         """Run `program`. Returns the paths that it has taken, and what it has seen."""
@@ -243,3 +265,20 @@ def test_a_task_sees_every_field_by_every_path(bench: Bench, path: str) -> None:
 
         # Nothing of the sample may remain for the next task.
         assert bench.observe(base, path) == ([path], usual), f"after the field {name!r}"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", DECLARED)
+def test_no_path_starts_a_task_or_touches_its_output_without_a_lease(bench: Bench, path: str) -> None:
+    base = base_program(bench.top, path)._replace(lease=LEASE)
+    programs = [base]
+    if "output_files" in DECLARED[path]:
+        programs.append(base._replace(output_files=samples(bench.top, base)["output_files"].value))
+
+    for program in programs:
+        for number, left_s in ((LEASE, 0), (LEASE + 1, 3_600)):
+            bench.renew_lease(LEASE, 3_600)
+            assert bench.observe(base, path)[0] == [path]
+
+            bench.renew_lease(number, left_s)
+            assert bench.launch_in_vain(program, path) == ("failed", "host", "a result")

@@ -30,6 +30,7 @@ from mesos_actor.protocol.messages.containers import (
     ForgetContainer,
     KillContainer,
     LaunchContainer,
+    Lease,
     RecoverContainers,
     ReportCondition,
     WriteFile,
@@ -307,8 +308,8 @@ def test_a_silent_launcher_is_woken_or_else_replaced_and_its_tasks_run_on(
     assert is_alive(running)
 
 
-def test_a_launch_that_has_waited_for_long_starts_nothing(real: RealBench, make_launch: Launch) -> None:
-    real.send(make_launch(A, SLEEP, sent_us=1))
+def test_a_launch_whose_lease_is_over_starts_nothing(real: RealBench, make_launch: Launch) -> None:
+    real.send(make_launch(A, SLEEP, lease=Lease(1, until_us=1)))
 
     assert real.expect(ContainerFailed, A).reason == "host"
 

@@ -71,6 +71,23 @@ def disk_hangs_beside_an_idle_host() -> SimCluster:
     return sim
 
 
+def launcher_hangs_beside_an_idle_host() -> SimCluster:
+    sim = hosts("cpus:1")
+    sim.play([batch(0, "train", 30), workload.AddAgent(5_000_000)])
+    sim.faults.add(faults.Stuck("agent0", CUT_S * 1_000_000, 1_000_000_000, waits_for_disk=True))
+    sim.run(120)
+    return sim
+
+
+def host_is_cut_off_during_a_pull() -> SimCluster:
+    sim = hosts("cpus:1")
+    sim.play([batch(0, "train", 5, container={"image": "sim-pull:90"})])
+    sim.faults.isolate("agent0", at_s=CUT_S, for_s=120)
+    sim.run(10)
+    sim.add_agent("cpus:1;mem:1024").survivors.images.stored.add("sim-pull:90")
+    return sim
+
+
 def host_crashes_three_times() -> SimCluster:
     sim = hosts("cpus:1")
     sim.play([batch(0, "train", 100)])
@@ -96,6 +113,8 @@ def slow_server_is_restarted() -> SimCluster:
 
 SCENES = {
     "hanging-disk-keeps-its-tasks": disk_hangs_beside_an_idle_host,
+    "hanging-launcher-keeps-its-tasks": launcher_hangs_beside_an_idle_host,
+    "lease-never-ends": host_is_cut_off_during_a_pull,
     "crashing-host-never-rests": host_crashes_three_times,
     "one-host-counts-thrice": host_crashes_three_times,
     "lasting-host-forgotten": host_is_away_for_longer_than_records_are_kept,

@@ -1,0 +1,52 @@
+"""The agent's lease, as the launcher and all its forks see it. Standard library only: the launcher imports this.
+
+A start can hang on a file system until the cluster has given it up, and by then the agent may be dead and the launcher
+may hang too. So nobody has to stop such a start: it stops itself, unless somebody has kept renewing its lease. The
+lease is in shared memory, which a confined child can read without touching a file system.
+"""
+
+from __future__ import annotations
+
+import mmap
+import os
+import struct
+import time
+
+from ..portable_calls import memfd_create
+from ..spawn_errors import LEASE_LOST, SpawnError
+
+_FORMAT = struct.Struct("qd")
+"""The lease's number, and its end on the monotonic clock."""
+
+
+class SharedLease:
+    """Only the launcher can write it: its forks close the descriptor, and their mapping is read-only for good."""
+
+    def __init__(self) -> None:
+        self._writer = -1
+        self._view: mmap.mmap | None = None
+
+    def open(self) -> None:
+        """Make the shared memory. Call this before the first fork. Raises OSError."""
+        self._writer = memfd_create("lease")
+        self.renew(0, 0)
+        with open(f"/proc/self/fd/{self._writer}", "rb") as reader:
+            self._view = mmap.mmap(reader.fileno(), _FORMAT.size, access=mmap.ACCESS_READ)
+
+    def renew(self, number: int, until_s: float) -> None:
+        """Let the programs of this lease start until then, and those of no other lease."""
+        os.pwrite(self._writer, _FORMAT.pack(number, until_s), 0)
+
+    def check(self, number: int) -> None:
+        """Raise SpawnError unless a program with this `Program.lease` may start now. Call this after the steps that
+        may hang, and before a step that cannot be undone."""
+        if not number:
+            return
+
+        assert self._view is not None
+        current, until_s = _FORMAT.unpack_from(self._view)
+        if number != current or time.monotonic() >= until_s:
+            raise SpawnError("host", LEASE_LOST)
+
+
+LEASE = SharedLease()

@@ -89,6 +89,7 @@ JOINS = {
     "pipeline/own_view.with_account": "the `directory_name` of a home, in a directory that only the agent can write",
     "disk/homes.provide": "a `directory_name`, in a directory that only the agent can write",
     "output/files.is_empty": "our own names, directly in the sandbox; no link is followed, and nothing is opened",
+    "launcher/lease.open": "the number of a descriptor that the launcher has just made",
     "launcher/output_files.redirect": "only the text of a notice",
     "privacy/secret_files.write": "two `directory_name`s, in a directory that becomes the task's only afterwards",
     "privacy/secret_files.write_for_all_users": "a `directory_name`, in a directory that only the agent can write",

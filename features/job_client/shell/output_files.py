@@ -70,6 +70,10 @@ FORGOTTEN = "its task has finished, but the cluster no longer has that task or i
 Items = dict[str, tuple[str, ...]]
 
 
+class _LogGap(MesosActorError):
+    """A log was written, but its host had dropped a part of the log."""
+
+
 class GroupOutput(NamedTuple):
     """The patterns of a group's standard output and error."""
 
@@ -671,30 +675,42 @@ async def _fetch_attempts(
     client: Client, parts: list[AttemptOutput], written: set[str], path: Path, within: Path, silent: set[str]
 ) -> None:
     """Join `parts` in `path`, which holds those already whose receipts are in `written`. Raises MesosActorError if the
-    last one is missing."""
-    if len(parts) > 1:
-        _make_parent(path, within)
-        with _writing(), TemporaryDirectory(prefix=".", dir=path.parent) as folder:
-            joined = Path(folder, "joined")
-            if path.is_file() and not path.is_symlink():
-                joined.touch(path.stat().st_mode & 0o777)
-                if any(part.receipt in written for part in parts):
-                    shutil.copyfile(path, joined)
-            for part in (part for part in parts if part.receipt not in written):
-                piece = Path(folder, "piece")
-                piece.write_bytes(b"")
-                try:
-                    await _fetch_file(client, part, piece, within, silent)
-                except MesosActorError as error:
-                    if part is parts[-1]:
-                        raise
+    last one is missing, and, after writing the file, if the last one has a gap."""
+    if len(parts) == 1:
+        await _fetch_file(client, parts[0], path, within, silent)
+        return
+
+    ended_s = _ended_s(parts[-1].task)
+    gap = None
+    is_joined = False
+    _make_parent(path, within)
+    with _writing(), TemporaryDirectory(prefix=".", dir=path.parent) as folder:
+        joined = Path(folder, "joined")
+        if path.is_file() and not path.is_symlink():
+            joined.touch(path.stat().st_mode & 0o777)
+            if any(part.receipt in written for part in parts):
+                shutil.copyfile(path, joined)
+                # A log with a gap gets no receipt, so a repeated `wait` comes here again, and must not append twice.
+                is_joined = abs(path.stat().st_mtime - ended_s) < SAME_TIME_S
+
+        for part in (part for part in parts if part.receipt not in written):
+            piece = Path(folder, "piece")
+            piece.write_bytes(b"")
+            try:
+                await _fetch_file(client, part, piece, within, silent)
+            except MesosActorError as error:
+                if part is not parts[-1]:
                     tell(f"{path} lacks output of the earlier attempt {part.task['task_id']}: {error}")
+                elif isinstance(error, _LogGap):
+                    gap = error
+                else:
+                    raise
+            if not is_joined:
                 with piece.open("rb") as source, joined.open("ab") as target:
                     shutil.copyfileobj(source, target)
-            ended_s = _ended_s(parts[-1].task)
-            os.utime(joined.replace(path), (ended_s, ended_s))
-    else:
-        await _fetch_file(client, parts[0], path, within, silent)
+        os.utime(joined.replace(path), (ended_s, ended_s))
+    if gap is not None:
+        raise gap
 
 
 def _make_parent(path: Path, within: Path) -> None:
@@ -730,4 +746,4 @@ async def _fetch_file(client: Client, part: AttemptOutput, path: Path, within: P
             raise
         os.utime(path, (_ended_s(task), _ended_s(task)))  # for `_is_newer` and `is_here`
     if lost_bytes:
-        raise MesosActorError(f"{lost_bytes:,} of its bytes exceeded the output limit, or the task's `disk`")
+        raise _LogGap(f"{lost_bytes:,} of its bytes exceeded the output limit, or the task's `disk`")

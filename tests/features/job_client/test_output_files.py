@@ -173,6 +173,24 @@ def test_a_file_without_its_beginning_is_kept_and_told(cluster: Cluster, caplog:
     assert caplog.text.count("5 of its bytes") == 2
 
 
+@pytest.mark.parametrize("way", ["in place", "after the task's own writing", "as a copy"])
+def test_joined_attempts_with_a_gap_are_kept_and_told(
+    cluster: Cluster, caplog: pytest.LogCaptureFixture, tmp_path: Path, way: str
+) -> None:
+    cluster.tasks = [task("t.0", "KILLED"), task("t.0.1")]
+    cluster.lost_bytes = 5
+    to = tmp_path if way == "as a copy" else None
+    if way == "after the task's own writing":
+        (cluster.directory / "0").write_text("t.0")
+        (cluster.marker / "t.0.stdout").touch()
+
+    for _ in range(2):
+        caplog.clear()
+        assert not cluster.fetch(to=to)
+        assert ((to or cluster.directory) / "0").read_text() == "t.0t.0.1"
+        assert "/0: 5 of its bytes" in caplog.text
+
+
 def test_an_older_file_is_replaced_with_its_mode_and_a_newer_one_stays(cluster: Cluster) -> None:
     cluster.tasks = [task("t.0"), task("t.1")]
     for name, after_s in (("0", -1), ("1", 1)):

@@ -78,6 +78,13 @@ def check_use(work_dir: Path, role: str) -> None:
             f"{'a one-host cluster' if role == 'both' else role}; give another --work-dir, or "
             "start it as it was (is MESOS_ACTOR_MASTERS set by mistake?)"
         )
+    # A restore leaves a registry, but no store yet.
+    if role == "master" and "master" not in apart and (work_dir / REGISTRY_DIRECTORY).exists():
+        raise ConfigError(
+            f"work_dir: {work_dir} holds the registry of a one-host cluster, and this would be a master; start it "
+            "without --as and --masters, or repeat `registry import` into a new --work-dir, with the --as, --masters "
+            "or --config of this start"
+        )
 
 
 def _is_used(directory: Path) -> bool:

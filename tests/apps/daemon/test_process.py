@@ -108,6 +108,17 @@ def test_a_work_directory_cannot_change_its_role(tmp_path: Path, opened: list[Ru
         host(tmp_path)._runtime()
 
 
+@pytest.mark.parametrize("initialize", [None, True])
+def test_no_master_starts_beside_a_restored_one_host_cluster(tmp_path: Path, initialize: bool | None) -> None:
+    user_key()
+    (tmp_path / "w" / "registry").mkdir(parents=True)
+    master = host(tmp_path, masters="127.0.0.1:5050", role_as="master", initialize=initialize)
+
+    with pytest.raises(ConfigError, match=r"holds the registry of a one-host cluster.*repeat `registry import`"):
+        master._runtime()
+    assert not (tmp_path / "w" / "master").exists()
+
+
 def test_a_start_that_failed_leaves_a_directory_that_anything_may_be_started_on(
     tmp_path: Path, opened: list[Runtime]
 ) -> None:

@@ -310,7 +310,7 @@ class ClusterState:
         return changed
 
     def connect_agent(self, entry: AgentEntry, address: Address) -> None:
-        """Bind the agent to the address `where`, replacing any other agent there."""
+        """Bind the agent to `address`, replacing any other agent there."""
         self._unbind_agent(entry)
         former = self.agent_at.get(address)
         if former is not None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -10,13 +9,13 @@ import msgspec
 from ....protocol import passed_variables
 from ....protocol.resources.text import SIZED_NAMES, amount_text, printable_text
 from .cron import cron_spec
+from .fields import tables_in
 from .jobs import TaskSpec, batch_spec
 from .services import service_spec
 from .workers import worker_specs
 
 MAX_ITEMS = 50
 """The length of a list in a definition that is only to be read, and of the list of missing files."""
-_INNER_TABLES = ("task", "service", "sidecar", "init")
 
 
 def definition_text(kind: str, spec: Any, *, is_whole: bool = False) -> str:
@@ -28,7 +27,7 @@ def definition_text(kind: str, spec: Any, *, is_whole: bool = False) -> str:
     if "scale" in written or "every_host" in written:  # the service has set it, and `apply` would refuse it
         written.pop("instances", None)
 
-    tables = list(_tables_in(written))
+    tables = list(tables_in(written))
     files = list(dict.fromkeys(name for table in tables for name in _name_files(table)))
     passed = [name for table in tables for name in _drop_passed_variables(table)]
 
@@ -71,13 +70,6 @@ def _written(value: Any) -> Any:
     if isinstance(value, list | tuple):
         return [_written(item) for item in value]
     return value
-
-
-def _tables_in(table: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    yield table
-    for key in _INNER_TABLES:
-        for inner in table.get(key, ()):
-            yield from _tables_in(inner)
 
 
 def _name_files(table: dict[str, Any]) -> list[str]:

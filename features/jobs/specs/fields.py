@@ -145,24 +145,25 @@ def check_text(text: str, field: str) -> None:
 TABLES_WITH_WORKDIRS = ("task", "service", "sidecar")
 
 
-def _tables_in(table: object) -> Iterator[dict[str, Any]]:
+def tables_in(table: object) -> Iterator[dict[str, Any]]:
+    """Yield a job's keys, and each table below them that can have files, a workdir or secrets of its own."""
     if not isinstance(table, dict):
         return
     yield table
     for tables in map(table.get, TABLES_WITH_WORKDIRS):
         if isinstance(tables, list | tuple):
             for inner in tables:
-                yield from _tables_in(inner)
+                yield from tables_in(inner)
 
 
 def workdirs_in(job: object) -> Iterator[str]:
     """Yield each `workdir` of a job's keys, which need not be checked yet."""
-    return (table["workdir"] for table in _tables_in(job) if isinstance(table.get("workdir"), str) and table["workdir"])
+    return (table["workdir"] for table in tables_in(job) if isinstance(table.get("workdir"), str) and table["workdir"])
 
 
 def stored_files_in(job: object) -> Iterator[dict[str, Any]]:
     """Like `workdirs_in`, for the tables of the carried files that have the key `stored`."""
-    for table in _tables_in(job):
+    for table in tables_in(job):
         files = list(table["files"]) if isinstance(table.get("files"), list | tuple) else []
         if isinstance(table.get("item_files"), dict):
             files += table["item_files"].values()

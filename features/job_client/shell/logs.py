@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 from ....actors.file_cursor import dropped_text, truncated_text
 from ....protocol.errors import MesosActorError, Unavailable
-from ....protocol.messages.history import REQUEUED
 from ....protocol.resources.text import printable_text
 from ....protocol.task_state import TERMINAL, TaskState
 from ....runtime.agent_client import SandboxClient, not_started_text
 from ....runtime.client import Client
 from ....runtime.progress import tell
+from ...jobs.report.sums import is_failure
 from ...jobs.shell.names import find_job
 from ...jobs.shell.tasks import JobTarget, chosen_tasks, latest_attempts, newest_tasks, tasks_of
 from ...jobs.summary import has_ended, instance_of, kind_of
@@ -28,7 +28,6 @@ MAX_FOLLOWED = 100
 MAX_LINE_BYTES = 64 << 10
 """A longer line is broken, so that a task without newlines cannot fill the memory."""
 LOOK_AGAIN_S = 0.5
-FAILURES = ("FAILED", "ERROR")
 
 
 def _key_of(task: TaskRow) -> tuple[str, str]:
@@ -70,7 +69,7 @@ class LogReader:
         started = [task for task in tasks if task["container_id"]]
         if not self._only_failed:
             return started
-        return [task for task in started if task["state"] in FAILURES and task["reason"] != REQUEUED]
+        return [task for task in started if is_failure(task["state"], task["reason"], task["message"])]
 
     async def read_once(self, tail: int | None) -> None:
         """Read what there is, task after task. Raises NotFound if no task has started."""

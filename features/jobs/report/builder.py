@@ -16,15 +16,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple, get_args
 
-from ....protocol.messages.history import REQUEUED
-from ....protocol.task_state import TERMINAL, TaskState
+from ....protocol.task_state import TERMINAL
 from ..batch.attempts import REFUSED, InstanceRecord
 from ..summary import AGAIN_LABEL, COMMIT_LABEL, has_ended, kind_of, outcome_text, state_of
 from .failures import NOT_READ, AlikeTasks, Cause, FailedTask, Sample, TaskKey, cause_of, choose_samples, group_failures
 from .instances import BatchLog, InstanceRange, InstanceState, newest_instances
 from .origin import Origin, Selection
 from .record import FailureGroup, JobReport, NamedInstance
-from .sums import MAX_USES, Ending, TaskSums
+from .sums import MAX_USES, Ending, TaskSums, is_failure
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
@@ -252,17 +251,12 @@ def _keys_of(ending: Ending) -> list[TaskKey]:
     return [TaskKey(ending.framework_id, task_id) for task_id in ending.task_ids]
 
 
-def _is_failure(ending: Ending) -> bool:
-    if ending.state == TaskState.KILLED:
-        return "Health check failed" in ending.message
-    return ending.state in (TaskState.FAILED, TaskState.ERROR) and ending.reason != REQUEUED
-
-
 def _failed_tasks(endings: Iterable[Ending]) -> list[FailedTask]:
     """Return the tasks with the highest last numbers first, which are a service's latest crashes."""
     causes: dict[TaskKey, Cause | None] = {}
     for ending in endings:
-        causes |= dict.fromkeys(_keys_of(ending), cause_of(ending) if _is_failure(ending) else None)
+        has_failed = is_failure(ending.state, ending.reason, ending.message)
+        causes |= dict.fromkeys(_keys_of(ending), cause_of(ending) if has_failed else None)
 
     tasks = [FailedTask(key, key.task_id, cause) for key, cause in causes.items() if cause]
     return sorted(tasks, key=lambda task: [-int(number) for number in reversed(re.findall("[0-9]+", task.name))])

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from ....protocol.task_state import Reason
+from ....protocol.messages.history import REQUEUED
+from ....protocol.task_state import Reason, TaskState
 from .record import GroupUse, TaskTotals
 
 MAX_USES = 10
@@ -36,3 +37,10 @@ class TaskSums(Struct, frozen=True):
     totals: TaskTotals = TaskTotals()
     endings: tuple[Ending, ...] = ()
     uses: tuple[GroupUse, ...] = ()
+
+
+def is_failure(state: str, reason: str, message: str) -> bool:
+    """Whether the report and `logs --failed` take a task's end for a failure. A health check's kill is one."""
+    if state == TaskState.KILLED:
+        return "Health check failed" in message
+    return state in (TaskState.FAILED, TaskState.ERROR) and reason != REQUEUED

@@ -91,6 +91,13 @@ def test_a_step_ends_while_its_agent_is_down(scene: Scene) -> None:
     ]
 
 
+def test_the_log_of_a_completed_job_does_not_say_that_its_second_node_was_cancelled(scene: Scene) -> None:
+    scene.begin("submit -W -N2 -o out --wrap 'srun true'")
+    (number,) = scene.finish()
+
+    assert scene.cluster.ok("logs", "--follow", "--stderr", number) == ""
+
+
 STREAMS = """
 script task <<<'touch begun.$SLURM_PROCID; await away; seq $COUNT; cat'
 { seq 50000; await back; seq 50000; } | srun -Q -N2 -l ./task >out

@@ -145,7 +145,8 @@ def _terminate(job: Allocation, keepers: Keepers, script_pid: int, elapsed_s: fl
 
     try:
         os.close(sandbox.open_output(sandbox.path_of(sandbox.STOP_MARK), appends=True))
-        print(f"{text} ***", file=sys.stderr, flush=True)
+        if script_pid:  # the other nodes are also stopped when the job completes
+            print(f"{text} ***", file=sys.stderr, flush=True)
     finally:  # also if the disk is full
         for number in (signal.SIGCONT, signal.SIGTERM):
             _signal_session(script_pid, number)

@@ -6,6 +6,9 @@ Every host has an installation of its own. As with the Debian package, an upgrad
 the processes that keep running. Three masters and two agents are upgraded, taken back, and upgraded again. One agent
 is forgotten at first, and it and the clients of the other release must be refused without harm.
 
+Users' commands of the previous release make all that must stay: running tasks, a queue, ended jobs with their files,
+a cached image, an actor, a volume, and a team with keys and secrets. Users' commands then check each of these.
+
 With --cgroups the tasks are confined containers in the slow machine of scripts/vm: one master and one agent, upgraded
 once.
 """
@@ -32,25 +35,43 @@ import psutil
 from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, free_ports
 from tests.cluster.real_cluster import LIMIT_S, until
 from tests.release.building import ROOT, UV, build, output_of
+from tests.release.upgrade.ended_jobs import ANN, EndedJobs
+from tests.release.upgrade.host import PATIENCE_S, SMALL, Host
+from tests.release.upgrade.image import CachedImage
 
 BASE = "33b780c3"
 """The previous release: its tag or commit."""
-PATIENCE_S = 4 * LIMIT_S
-SMALL = ("--cpus", "0.1", "--mem", "32", "--shell")
-JOBS = ("service", "batch", "command", "sbatch", "step")
+JOBS = ("service", "batch", "command", "sbatch", "step", "image")
 QUEUED = [f"queued-{number}" for number in range(12)]
 """Batches that wait throughout, because the service leaves too few cpus on every host."""
-COUNTER = """
-import os, sys
-from mesos_actor import Actor, Cluster
+POSTPONED = QUEUED[2]
+"""Has a lower priority, so the order of the queue is not simply the order of submission."""
+IN_IMAGE = QUEUED[-1]
+COUNTER_MODULE = """
+from pathlib import Path
+from mesos_actor import Actor
 
 class Counter(Actor):
-    def add(self) -> tuple[int, int]:
+    def add(self) -> tuple[int, str]:
         self.persist("count", count := self.persisted("count", 0) + 1)
-        return count, os.getpid()
+        stat = Path("/proc/self/stat").read_text()
+        return count, f"{stat.split()[0]}@{stat.rpartition(')')[2].split()[19]}"
+"""
+"""The actor names its process by pid and start time: in a namespace, its successor would have the same pid."""
+SPAWN_COUNTER = """
+import sys
+from mesos_actor import Cluster
+from counting import Counter
 
 with Cluster(timeout_s=float(sys.argv[1])) as cluster:
     print(*cluster.spawn(Counter, name="counter", detached=True).ask("add").result())
+"""
+CALL_COUNTER = """
+import sys
+from mesos_actor import Cluster
+
+with Cluster(timeout_s=float(sys.argv[1])) as cluster:
+    print(*cluster.lookup("counter").options(retry=True).ask("add").result())
 """
 YOUNG_CLIENT = """
 import msgspec
@@ -74,56 +95,6 @@ def tell(text: str) -> None:
     print(time.strftime("%H:%M:%S"), text, flush=True)
 
 
-class Host:
-    """An installation that can be replaced, and the master or agent that runs from it, if any."""
-
-    def __init__(self, site: Site, name: str, release: str) -> None:
-        self.site, self.name = site, name
-        self.installation, self.config = site.directory / f"{name}-opt", site.directory / f"{name}.toml"
-        self.program = str(self.installation / "bin/python"), "-m", "mesos_actor"
-        self.daemon: LocalProcess | None = None
-        self.install(release)
-
-    def install(self, release: str) -> None:
-        """What `dpkg -i` does: replace the files, and restart the service."""
-        draft = self.installation.with_suffix(".new")
-        draft.symlink_to(self.site.releases / release)
-        draft.replace(self.installation)
-        self.version = (self.installation / "version").read_text()
-        if self.daemon is not None:
-            self.stop()
-            self.daemon.start()
-            self.daemon.wait_ready(PATIENCE_S)
-            assert json.loads(self.daemon.ready.read_text())["version"] == self.version
-
-    def stop(self) -> None:
-        if self.daemon is not None and self.daemon.is_alive():
-            assert self.daemon.stop() == 0, self.daemon.tail()
-
-    def start(self, settings: str, *once: str) -> None:
-        self.config.write_text(f'work_dir = "{self.site.directory / self.name}"\n{settings}\n')
-        command = [*self.program, "start", "--config", str(self.config), "--ready-file", f"{self.name}.ready"]
-        self.daemon = LocalProcess(self.name, self.site.directory, command, self.site.environment())
-        self.daemon.start(*once)
-
-    def execute(self, *command: str, given: str = "") -> str:
-        """The standard output of a command that must end well."""
-        cwd, env = self.site.directory, self.site.environment()
-        ended = subprocess.run(
-            command, input=given, cwd=cwd, env=env, capture_output=True, text=True, timeout=PATIENCE_S
-        )
-        assert ended.returncode == 0, f"on {self.name}: {ended}"
-        return ended.stdout
-
-    def ok(self, *arguments: str, given: str = "") -> str:
-        """Run a command that asks the cluster, with patience for a busy machine."""
-        at = arguments.index("--") if "--" in arguments else len(arguments)
-        return self.execute(*self.program, *arguments[:at], "--timeout", f"{LIMIT_S}s", *arguments[at:], given=given)
-
-    def rows(self, *arguments: str) -> Any:
-        return json.loads(self.ok(*arguments, "--json"))
-
-
 class Site(ClusterProcesses):
     """The hosts, two users' laptops with one release each, and the work that must not notice the upgrade."""
 
@@ -131,13 +102,20 @@ class Site(ClusterProcesses):
         super().__init__(directory)
         self.releases, self.has_cgroups = releases, has_cgroups
         self.ports = free_ports(1 if has_cgroups else 3)
-        self.masters = {f"127.0.0.1:{port}": Host(self, f"m{n}", "old") for n, port in enumerate(self.ports, 1)}
-        self.agents = [Host(self, name, "old") for name in (["a1"] if has_cgroups else ["a1", "a2"])]
-        self.old, self.new = Host(self, "old-laptop", "old"), Host(self, "new-laptop", "new")
+        self.masters = {
+            f"127.0.0.1:{port}": Host(self, releases, f"m{n}", "old") for n, port in enumerate(self.ports, 1)
+        }
+        self.agents = [Host(self, releases, name, "old") for name in (["a1"] if has_cgroups else ["a1", "a2"])]
+        self.old, self.new = Host(self, releases, "old-laptop", "old"), Host(self, releases, "new-laptop", "new")
         self.m1 = next(iter(self.masters.values()))
         self.command = LocalProcess("command", directory, self.old.program, self.environment(), apart=True)
-        self.count = self.actor_pid = 0
+        self.count = 0
+        self.actor_process = ""
         self.invitation = self.http_secret = ""
+        self.step_output = releases / f"{directory.name}-step.out"
+        """Not in `directory`, because each task has a /var/tmp of its own once there is a team."""
+        self.ended_jobs = EndedJobs(directory)
+        self.image = CachedImage()
 
     def environment(self) -> dict[str, str]:
         env = super().environment() | {"MESOS_ACTOR_MASTERS": ",".join(self.masters), "PYTHONPATH": ""}
@@ -204,11 +182,8 @@ class Site(ClusterProcesses):
     def check_refused(self, laptop: Host) -> None:
         """Each command fails with the sentence, and has no effect."""
         for arguments in (["status"], ["submit", "--name", "refused", "--", "true"], ["run", "--", "true"]):
-            command = [*laptop.program, arguments[0], "--timeout", f"{LIMIT_S}s", *arguments[1:]]
-            ended = subprocess.run(
-                command, cwd=self.directory, env=self.environment(), capture_output=True, text=True, timeout=PATIENCE_S
-            )
-            assert ended.returncode != 0 and self.names_both_releases(ended.stderr), ended
+            error = laptop.fails(*arguments)
+            assert self.names_both_releases(error), error
         assert "refused" not in [row["name"] for row in self.m1.rows("jobs")]
 
     def hold_registry(self) -> None:
@@ -229,6 +204,11 @@ class Site(ClusterProcesses):
         old = self.old
         old.ok("quota", "set", "ads", "--limit", "cpus:3")
         old.ok("secret", "set", "token", given="hush")
+        self.admit_people()
+        self.ended_jobs.make(old)
+        self.image.run_on_all(old, self.agents)
+        tell("the first jobs have ended, and the image is pulled")
+
         service: dict[str, Any] = {
             "name": "service",
             "instances": 2,
@@ -243,12 +223,13 @@ class Site(ClusterProcesses):
         old.ok("service", "apply", "-", given=self.service_file)
         old.ok("submit", "--name", "batch", "--instances", "3", "--max-running", "2", *SMALL, "--", waiting("batch"))
         self.command.start("run", "--timeout", f"{LIMIT_S}s", "--name", "command", *SMALL, "--", waiting("command"))
-        old.execute(*old.program, "slurm", "install", "bin")
-        old.execute("bin/sbatch", "-J", "sbatch", "--mem=200", "-o", "/dev/null", "--wrap", waiting("sbatch"))
+        in_image = ("--image", self.image.name, "--env", f"HOME={self.home}")  # `has` knows the task by this HOME
+        old.ok("submit", "--name", "image", *in_image, *SMALL, "--", waiting("image"))
+        old.slurm("sbatch", "-J", "sbatch", "--mem=200", "-o", "/dev/null", "--wrap", waiting("sbatch"))
         steps = f"srun sh -c {shlex.quote(waiting('step'))} && srun echo next step"
         nodes = f"-N{len(self.agents)}"
-        old.execute("bin/sbatch", "-J", "step", nodes, "--mem=200", "-o", "step.out", "--wrap", steps)
-        count = 6 + len(self.agents)
+        old.slurm("sbatch", "-J", "step", nodes, "--mem=200", "-o", str(self.step_output), "--wrap", steps)
+        count = 7 + len(self.agents)
         until(lambda: len(self.waiters()) == count, "all tasks have begun", PATIENCE_S)
         self.pids = self.waiters()
         (self.quota,) = old.rows("quota", "list")
@@ -257,15 +238,16 @@ class Site(ClusterProcesses):
         if self.has_cgroups:
             assert len({Path(f"/proc/{pid}/cgroup").read_text() for pid in self.pids}) == count
             assert len({Path(f"/proc/{pid}/ns/mnt").readlink() for pid in self.pids}) == count
-        self.admit_people()
+        self.spawn_actor()
         self.fill_volume()
         self.fill_queue()
-        self.check(old)
 
     def admit_people(self) -> None:
-        """Ann joins, Bob keeps his invitation for later, and a program gets an HTTP secret."""
+        """Ann joins a team and stores a secret, Bob keeps his invitation, and a program gets an HTTP secret."""
         old = self.old
         self.join(old, "ann", old.ok("invite", "user", "ann"))
+        old.ok("access", "set", "@lab", "--members", "ann", "--roles", "lab", "--users", ":agent")
+        old.ok("secret", "set", "password", *ANN, given="swordfish")
         self.invitation = old.ok("invite", "user", "bob", "--expires", "1d")
         self.http_secret = old.execute(*old.program, "init", "--http", "robot").strip()
 
@@ -273,47 +255,76 @@ class Site(ClusterProcesses):
         laptop.ok(*shlex.split(invitation)[1:], "--key-dir", f"{name}-keys")
 
     def check_keys(self, laptop: Host) -> None:
-        assert laptop.ok("run", "--key-dir", "ann-keys", *SMALL, "--", "echo new work") == "new work\n"
+        """Ann has her secret and no more than her team's rights, and the program's HTTP secret is accepted."""
+        read_secret = ("--secret", "password", *SMALL, "--", "cat $MESOS_ACTOR_SECRETS/password")
+        assert laptop.ok("run", *ANN, *read_secret) == "swordfish"
+        assert "may not use the role 'ads'" in laptop.fails("run", *ANN, "--role", "ads", "--", "true")
+
         headers = {"Authorization": f"Bearer {self.http_secret}"}
         request = urllib.request.Request(f"http://127.0.0.1:{self.ports[0]}/master/state-summary", headers=headers)
         with urllib.request.urlopen(request, timeout=PATIENCE_S) as answer:
             assert len(json.load(answer)["slaves"]) == len(self.agents)
 
+    def spawn_actor(self) -> None:
+        """The actor's module is then deleted, so only the cluster has the code for a restart."""
+        module = self.directory / "counting.py"
+        module.write_text(COUNTER_MODULE)
+        self.actor_process = self.count_once(self.old, SPAWN_COUNTER)
+        module.unlink()
+
+    def count_once(self, laptop: Host, program: str = CALL_COUNTER) -> str:
+        """Check that the actor goes on from its last count. Returns the actor's process."""
+        count, process = laptop.execute(laptop.program[0], "-c", program, str(PATIENCE_S)).split()
+        self.count += 1
+        assert int(count) == self.count, f"the actor has counted to {count} instead of {self.count}"
+        return process
+
+    def restart_actor(self) -> None:
+        """The new release restarts the actor with the code and the state that the old release has stored."""
+        (task,) = self.new.rows("tasks", "actors-default")
+        self.new.ok("kill", task["task_id"])
+        until(lambda: self.count_once(self.new) != self.actor_process, "the actor has restarted", PATIENCE_S)
+
     def fill_volume(self) -> None:
-        """Each start of this service adds a line to a file in its volume, and prints the file."""
+        """Each start of this service adds random bytes to its volume, and prints the checksums of all starts."""
         store = {
             "name": "store",
             "role": "data",
             "cpus": 0.1,
             "mem": 32,
             "volume": {"name": "data", "size": "16MiB"},
-            "shell": "echo started >>data/starts; cat data/starts; exec sleep 99999",
+            "shell": "head -c 2M /dev/urandom >$(mktemp -p data); sha256sum data/*; exec sleep 99999",
         }
         self.old.ok("service", "apply", "-", "--wait", given=json.dumps(store))
+        until(lambda: self.read_checksums(self.old), "the store has written its data", PATIENCE_S)
+        self.checksums = self.read_checksums(self.old)
+
+    def read_checksums(self, laptop: Host) -> set[str]:
+        return set(laptop.ok("logs", "--stdout", "store.0").splitlines())
 
     def check_volume(self) -> None:
         """The store has not been restarted so far, and its next start finds the data."""
-
-        def count_starts() -> int:
-            return self.new.ok("logs", "--stdout", "store.0").count("started")
-
-        assert count_starts() == 1
+        assert self.read_checksums(self.new) == self.checksums
         self.new.ok("service", "restart", "store", "--wait")
-        until(lambda: count_starts() == 2, "the store has found its data", PATIENCE_S)
+        until(lambda: self.read_checksums(self.new) > self.checksums, "the store has found its data", PATIENCE_S)
 
     def fill_queue(self) -> None:
+        special = {POSTPONED: ["--priority=-1"], IN_IMAGE: ["--image", self.image.name]}
         for name in QUEUED:
-            self.old.ok("submit", "--name", name, "--cpus", "3", "--", "echo", name)
+            self.old.ok(
+                "submit", "--name", name, "--cpus", "3", *special.get(name, []), "--shell", "--", f"echo {name}"
+            )
 
     def empty_queue(self) -> None:
-        """Once there is room, each job that has waited runs once, and in the order of submission."""
+        """Once there is room, each job that has waited runs once: by priority, and then in the order of submission."""
         self.new.ok("cancel", "service")
         self.new.ok("wait", *QUEUED)
 
         tasks = [row for row in self.new.rows("tasks") if row["framework_name"] in QUEUED]
         tasks.sort(key=lambda row: row["launched_us"])
-        assert [row["framework_name"] for row in tasks] == QUEUED, tasks
-        assert self.new.ok("logs", "--stdout", QUEUED[-1]) == f"{QUEUED[-1]}\n"
+        expected = [name for name in QUEUED if name != POSTPONED] + [POSTPONED]
+        assert [row["framework_name"] for row in tasks] == expected, tasks
+        assert self.new.ok("logs", "--stdout", IN_IMAGE) == f"{IN_IMAGE}\n"
 
     def waiters(self) -> dict[int, str]:
         """The pid and the job of each process that waits."""
@@ -332,10 +343,9 @@ class Site(ClusterProcesses):
         until(lambda: self.tasks() == self.containers, f"the leader knows {self.containers}", PATIENCE_S)
         assert not [row for row in self.m1.rows("tasks") if row["framework_name"] in QUEUED], "there is no room yet"
         self.check_keys(laptop)
-
-        count, pid = map(int, laptop.execute(laptop.program[0], "-c", COUNTER, str(PATIENCE_S)).split())
-        self.count, self.actor_pid = self.count + 1, self.actor_pid or pid
-        assert (count, pid) == (self.count, self.actor_pid), f"the actor's count and pid are {count, pid}"
+        self.ended_jobs.check(laptop)
+        self.image.run_on_all(laptop, self.agents)
+        assert self.count_once(laptop) == self.actor_process, "the actor has another process"
 
     def release(self, laptop: Host, job: str) -> None:
         """Leave their last word in the containers of the job's running tasks, and let them end."""
@@ -354,7 +364,7 @@ class Site(ClusterProcesses):
         for copy in ("service.0", "service.1"):
             assert new.ok("logs", "--stdout", copy) == "begun\n"
             new.ok("kill", copy)
-        for job in ("batch", "sbatch", "step", "command"):
+        for job in ("batch", "sbatch", "step", "image", "command"):
             self.release(new, job)
         until(lambda: not self.waiters().keys() & self.pids.keys(), "the old processes have ended", PATIENCE_S)
         successors = ["batch", "service", "service"]
@@ -362,18 +372,20 @@ class Site(ClusterProcesses):
             lambda: sorted(self.waiters().values()) == sorted(self.tasks().values()) == successors, "more", PATIENCE_S
         )
         self.release(new, "batch")
-        new.ok("wait", "batch", "sbatch", "step")
+        new.ok("wait", "batch", "sbatch", "step", "image")
+        assert new.ok("logs", "--stdout", "image") == "begun\nended\n"
         assert new.ok("logs", "--stdout", "batch").count("ended") == 3
         assert [row["state"] for row in new.rows("tasks", "batch")] == ["FINISHED"] * 3
-        new.execute(*new.program, "slurm", "install", "new-bin")
-        assert new.execute("new-bin/sacct", "-nXP", "--name=sbatch,step", "--format=State") == "COMPLETED\n" * 2
-        lines = sorted((self.directory / "step.out").read_text().splitlines())
+        assert new.slurm("sacct", "-nXP", "--name=sbatch,step", "--format=State") == "COMPLETED\n" * 2
+        lines = sorted(self.step_output.read_text().splitlines())
         assert lines == sorted(["begun", "ended", "next step"] * len(self.agents)), lines
 
         # `run` is a client of the old release, so it has ended. The output of its task is still there.
         assert not self.command.is_alive() and self.names_both_releases(self.command.tail()), self.command.tail()
         assert new.ok("logs", "--stdout", "command") == "begun\nended\n"
         self.check_volume()
+        self.restart_actor()
+        self.ended_jobs.rerun_sweep(new)
         self.join(new, "bob", self.invitation)
         new.ok("jobs", "--key-dir", "bob-keys")
         self.empty_queue()
@@ -391,7 +403,7 @@ def install_releases(directory: Path, base: str) -> None:
 
 
 def upgrade_under_young_client(site: Site) -> None:
-    host = Host(site, "young", "old")
+    host = Host(site, site.releases, "young", "old")
     command = [host.program[0], "-I", "-c", YOUNG_CLIENT]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as client:
         assert client.stdout is not None and client.stdout.readline() == b"loaded\n"
@@ -407,7 +419,9 @@ def rehearse(releases: Path, *, has_cgroups: bool) -> None:
         upgrade_under_young_client(site)
         site.form()
         tell("the cluster is up")
-        site.start_work()
+        with site.image.serve():
+            site.start_work()
+        site.check(site.old)
         tell(f"{len(site.pids)} tasks and an actor run on {site.old.version}, in {site.directory}")
         site.hold_registry()
         site.move_to(site.new, "new")
@@ -426,7 +440,8 @@ def rehearse(releases: Path, *, has_cgroups: bool) -> None:
         shutil.rmtree(site.directory)
     kind = "containers with cgroups" if has_cgroups else "processes"
     kept = f"{len(QUEUED)} waiting jobs kept their order; {len(site.pids)} {kind} and an actor kept their pids"
-    print(f"From {site.old.version} to {site.new.version}: the volume and all keys stayed; {kept}.")
+    stayed = "ended jobs, their files, a cached image, a volume and all keys stayed"
+    print(f"From {site.old.version} to {site.new.version}: {stayed}; {kept}.")
 
 
 def main() -> int:

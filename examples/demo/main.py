@@ -1,8 +1,8 @@
 """The demo: a tour of a cluster of real processes on this host. It types each command that it shows.
 
 Three masters and three agents are started with `mesos-actor start`, as on six hosts (here they share a file system).
-A service, a batch, a scheduler written for Apache Mesos, a Slurm script and a Python program use them, while an update
-fails, the leading master is killed, two users compete for room, and a service crashes on the full cluster.
+A sweep, a service, a batch, a scheduler written for Apache Mesos, a Slurm script and a Python program use them. Part of
+the sweep fails and is rerun, an update fails, the leading master is killed, and two users compete for room.
 The exit status is 0 only if all results are right.
 """
 
@@ -34,6 +34,7 @@ from mesos_actor.runtime.credentials import credentials
 from mesos_actor.testing import LocalCluster
 
 HERE = Path(__file__).resolve().parent
+RATES = ("0.01", "0.03", "0.1", "0.3", "3", "10")
 CHUNKS = 60
 AGENTS = 3
 AGENT_CPUS = 4
@@ -133,6 +134,20 @@ class Tour:
         self.type("mesos-actor hosts")
         self.type("echo hello | mesos-actor run --constraint rack==r2 -- tr a-z A-Z")
 
+    def rerun_a_sweep(self) -> None:
+        self.chapter("Part of a sweep fails, a report says why, and only that part runs again")
+        say("Each training fits a line to points of y = 3x + 1, with another learning rate.")
+        files = "--uri train.py --output-file model.json=models/{}.json"
+        self.type(f"mesos-actor submit --name sweep {files} --each -- python3 train.py ::: {' '.join(RATES)}")
+        self.type("mesos-actor wait sweep", status=1)
+
+        self.type("sed -i 's/BACKTRACKS = False/BACKTRACKS = True/' train.py")
+        self.type("mesos-actor submit --again sweep --uri train.py")
+        self.type("mesos-actor wait sweep && grep slope models/*")
+
+        models = [json.loads((self.home / "models" / f"{rate}.json").read_text()) for rate in RATES]
+        check(all(model == {"slope": 3, "offset": 1} for model in models), "each training has delivered the right line")
+
     def update_a_service(self) -> None:
         self.chapter("A service takes back a bad update by itself")
         self.type("mesos-actor apply web.toml --wait")
@@ -184,20 +199,7 @@ class Tour:
 
         self.type("mesos-actor wait --key-dir bob bobs && mesos-actor why --key-dir alice alices")
         check(self.count_cpus("alice") > 0, "Bob's batch has finished while Alice's, which came first, goes on")
-
-    def crash_a_service(self) -> None:
-        self.chapter("A service crashes on the full cluster, and gets its room back")
-        self.type("mesos-actor hosts")
-        before = self.list_ready_copies()
-        self.type("mesos-actor exec web.0 -- sh -c 'kill -9 $(cat pid)' || true")  # the session may die with the copy
-        self.cluster.until(lambda: bool(self.list_ready_copies() - before))
-        self.type("mesos-actor endpoints web")
-        is_back = len(self.list_ready_copies()) == len(before)
-        check(is_back and self.count_cpus("alice") > 0, "the copy is back, ahead of Alice's waiting tasks")
         self.type("mesos-actor cancel --key-dir alice alices")
-
-    def list_ready_copies(self) -> set[str]:
-        return {row["task_id"] for row in json.loads(self.output("mesos-actor", "endpoints", "web", "--json"))}
 
     def count_cpus(self, user: str) -> float:
         shares = json.loads(self.output("mesos-actor", "shares", "--json"))
@@ -264,10 +266,10 @@ def show(cluster: LocalCluster, clients: str, page: bool) -> None:
         samples = beside.submit(asyncio.run, sample_shares(cluster, is_over))
         try:
             tour.run_a_command()
+            tour.rerun_a_sweep()
             tour.update_a_service()
             tour.share_and_fail_over()
             tour.share_between_users()
-            tour.crash_a_service()
             tour.run_a_slurm_script()
             tour.run_python()
             tour.look_back()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 
 BODY = f"{os.environ['GREETING']} from copy {os.environ['MESOS_ACTOR_INDEX']}\n".encode()
 
@@ -18,6 +17,5 @@ class Hello(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    Path("pid").write_text(str(os.getpid()))  # so that the demo can crash this copy
     with ThreadingHTTPServer((os.environ["MESOS_ACTOR_HOST_IP"], int(os.environ["PORT0"])), Hello) as server:
         server.serve_forever()

@@ -26,6 +26,7 @@ uninterruptibly. Once it has been sent KILL it can never execute its command, so
 
 from __future__ import annotations
 
+import errno
 import heapq
 import os
 import select
@@ -131,6 +132,8 @@ class Watcher:
         #: Running containers, by the last two components of their cgroup path.
         self._cgroups: dict[tuple[str, str], Container] = {}
         self._log_retry_at: float | None = None
+        #: Whether the latest `flush` has failed for lack of space.
+        self.is_disk_full = False
         self.sync = LogSync(log, self.flush, say)
         self.events: list[dict[str, Any]] = []
 
@@ -687,15 +690,17 @@ class Watcher:
             self._log.add(["forget", container_id])
 
     def flush(self) -> bool:
-        """Write pending records. Returns False if the write failed: send no events, and retry at `next_time`."""
+        """Write pending records. Returns False if that failed: report no start or exit, and retry at `next_time`."""
         try:
             self._log.flush()
         except OSError as error:
             if self._log_retry_at is None:
                 self._say(f"cannot write the exit log, exits are held back until it can: {error}")
             self._log_retry_at = time.monotonic() + LOG_RETRY_S
+            self.is_disk_full = error.errno == errno.ENOSPC
             return False
         self._log_retry_at = None
+        self.is_disk_full = False
         return True
 
     def _live_records(self) -> Iterator[list[Any]]:

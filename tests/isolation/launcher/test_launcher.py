@@ -119,6 +119,40 @@ def test_command_that_makes_no_sense_is_refused_and_the_next_one_works(host: Hos
     assert link.hear() == {"k": "pong"}
 
 
+FULL_DISK = """
+import errno, os
+from mesos_actor.isolation.launcher import exit_log
+append = exit_log._append
+def append_unless_full(*arguments):
+    if os.path.exists({flag!r}):
+        raise OSError(errno.ENOSPC, "full")
+    return append(*arguments)
+exit_log._append = append_unless_full
+"""
+
+
+def test_a_full_disk_holds_exits_back_but_does_not_silence_the_launcher(host: Host, tmp_path: Path) -> None:
+    flag = tmp_path / "full"
+    host.start_as_subreaper(FULL_DISK.format(flag=str(flag)))
+    link = host.link()
+    link.greet()
+    link.launch("a.1", "sleep", "100", cwd=tmp_path)
+    link.hear_kind("started")
+
+    flag.touch()
+    link.say(k="kill", id="a.1", grace_ms=0)
+    while "exits are held back" not in (host.directory / OUTPUT_NAME).read_text():
+        link.say(k="ping")
+        assert link.hear() == {"k": "pong"}
+    link.say(k="ping")
+    assert link.hear() == {"k": "pong"}
+    link.launch("a.2", "true", cwd=tmp_path)
+    assert link.hear()["reason"] == "full"
+
+    flag.unlink()
+    assert link.hear()["k"] == "exited"
+
+
 def test_bad_launch_fails_that_launch(host: Host) -> None:
     host.start()
     link = host.link()

@@ -400,7 +400,8 @@ class Registration:
         ctx.set_timer(PING_TIMER, self._ping_timeout_us)
 
     def _renew_lease(self, ctx: Context) -> None:
-        self.lease = Lease(self._admitted_us, ctx.now_us + self._ping_timeout_us * LEASE_PERCENT // 100)
+        until_us = ctx.now_us + self._ping_timeout_us * LEASE_PERCENT // 100
+        self.lease = Lease(self._admitted_us, until_us, renewed_us=ctx.now_us)
 
     def check_ping_deadline(self, ctx: Context) -> None:
         """Register again if the ping timer is overdue. An agent that has stood still reads old messages before its

@@ -19,7 +19,7 @@ class Leases:
 
     def note(self, lease: Lease | None) -> None:
         """Keep `lease` unless it is older, as that of a launch which a renewal has overtaken."""
-        if lease is not None and (self.newest is None or lease.until_us >= self.newest.until_us):
+        if lease is not None and (self.newest is None or lease.renewed_us >= self.newest.renewed_us):
             self.newest = lease
 
     def start_error(self, launch: LaunchContainer, now_us: int) -> str | None:

@@ -30,6 +30,8 @@ class Lease(Value, frozen=True):
     """`Registered.admitted_us`. Once that has changed, the launches of the earlier leases never start."""
     until_us: int
     """On the agent's clock."""
+    renewed_us: int = 0
+    """When the agent has got it. A later lease replaces an earlier one, even if it is shorter."""
 
 
 class RenewLease(Message, frozen=True):

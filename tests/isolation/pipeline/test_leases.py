@@ -18,9 +18,11 @@ LAUNCH = LaunchContainer(ContainerId("c"), FrameworkId("f"), Command(("true",)),
     [
         (None, 99, True),
         (None, 100, False),
-        (Lease(1, 500), 499, True),
-        (Lease(1, 500), 500, False),
-        (Lease(2, 500), 99, False),
+        (Lease(1, 500, renewed_us=10), 499, True),
+        (Lease(1, 500, renewed_us=10), 500, False),
+        (Lease(2, 500, renewed_us=10), 99, False),
+        (Lease(1, 50, renewed_us=10), 50, False),
+        (Lease(2, 50, renewed_us=10), 20, False),
     ],
 )
 @pytest.mark.parametrize("is_overtaken", [False, True])

@@ -5,8 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-LEASE_LOST = "the host was out of touch during the launch, so the task may have moved; nothing was started"
-
 
 class SpawnError(Exception):
     """The program did not start. `reason` is a ContainerFailed reason."""

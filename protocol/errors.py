@@ -20,6 +20,9 @@
 
 from __future__ import annotations
 
+LEASE_LOST = "the host lost touch with the leader during the launch, so the task may have moved; nothing was started"
+"""The message of a launch that was dropped because its lease was over. Schedulers recognise that end by this text."""
+
 
 class MesosActorError(Exception):
     """Base of all errors of this project."""

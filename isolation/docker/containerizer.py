@@ -23,7 +23,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
+from ...protocol.errors import LEASE_LOST, InvalidInput
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
@@ -61,7 +61,6 @@ from ..pipeline.peaks import Peaks
 from ..pipeline.ports import taken_port_error
 from ..pipeline.threads import Threads
 from ..pipeline.usage import Measurements, ProcessTrees
-from ..spawn_errors import LEASE_LOST
 from .container_thread import VANISHED_TRIES, ContainerThread, WatchOptions
 from .engine import Engine, EngineError, ignoring, open_engine
 from .processes import kill_container

@@ -12,8 +12,9 @@ import os
 import struct
 import time
 
+from ...protocol.errors import LEASE_LOST
 from ..portable_calls import memfd_create
-from ..spawn_errors import LEASE_LOST, SpawnError
+from ..spawn_errors import SpawnError
 
 _FORMAT = struct.Struct("qd")
 """The lease's number, and its end on the monotonic clock."""

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
+from ....protocol.errors import LEASE_LOST
 from ....protocol.ids import AgentId
 from ....protocol.messages.values import Status
 from ....protocol.ownership import DRAIN, EVICTORS
@@ -51,7 +52,8 @@ class AttemptEnd(enum.StrEnum):
     HOST_LOST = "host-lost"
     LOST = "lost"
     DROPPED = "dropped"
-    """It never ran, for a reason that passes: its queue was dropped, or its port or its user's share was taken."""
+    """It never ran, for a reason that passes: its queue was dropped, its host's lease was over, or its port or its
+    user's share was taken."""
     UNFINISHED = "unfinished"
     """It reached its time limit, or exited with REQUEUE_STATUS."""
     FAILED = "failed"
@@ -107,6 +109,8 @@ def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> AttemptE
     if state is TaskState.FINISHED:
         return AttemptEnd.FINISHED
     if state is TaskState.DROPPED and (was_queued or status.reason is Reason.TASK_UNAUTHORIZED or taken_port(status)):
+        return AttemptEnd.DROPPED
+    if state is TaskState.DROPPED and status.message == LEASE_LOST and not spec.gang:  # other ranks may have run
         return AttemptEnd.DROPPED
     if state in LOST and status.killed_by == DRAIN:  # the loss was announced
         return AttemptEnd.EVICTED

@@ -17,7 +17,7 @@ from mesos_actor.features.slurm.scheduler import SlurmJob, SlurmState
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.quotas import TimeLimit, UpdateTimeLimit
 from mesos_actor.protocol.messages.scheduler import Teardown
-from mesos_actor.testing import Run
+from mesos_actor.testing import Run, faults
 from tests.features.jobs.job_cluster import ask, data_of, instruct, outcome, processes, rows
 from tests.features.slurm.jobs import planned
 from tests.features.slurm.simulated import FOREVER, SECOND, entries, listed, sbatch, slurm_cluster
@@ -101,6 +101,28 @@ def test_a_job_on_a_lost_host_runs_again_unless_it_says_no(line: str, end: str) 
     outcome(sim, job)
 
     assert {"1": end} == listed(sim)
+
+
+@pytest.mark.parametrize("line", ["", "--no-requeue"])
+def test_a_launch_that_has_lost_its_lease_is_no_run(line: str) -> None:
+    starts = []
+
+    def script(job: Allocation) -> Run:
+        starts.append(job.restarts)
+        return SECOND
+
+    sim = slurm_cluster(script)
+    sim.run(3)
+    for agent in sim.agents:
+        sim.faults.slow_sync(agent.name, nth=sim.world.plan.asked(faults.DieAtSync(agent.name, 0)), by_s=28)
+    job = sbatch(sim, line)
+    sim.run(1)
+    for agent in sim.agents:
+        sim.faults.isolate(agent.name, at_s=sim.now_s, for_s=40)
+    sim.run(120)
+    outcome(sim, job)
+
+    assert (listed(sim), starts) == ({"1": "COMPLETED 0:0"}, [0])
 
 
 def test_a_job_that_may_not_run_again_ends_at_a_reboot_as_on_a_lost_host() -> None:

@@ -20,6 +20,7 @@ from mesos_actor.isolation.launcher.container import ENDED_WITH_LAUNCHER
 from mesos_actor.isolation.launcher.exit_log import HEAD_BYTES, ExitLog
 from mesos_actor.isolation.launcher.wire import LOG_NAME
 from mesos_actor.protocol.environment import NO_MPI_BINDING
+from mesos_actor.protocol.errors import LEASE_LOST
 from mesos_actor.protocol.messages.containers import (
     STDIN,
     ContainerExited,
@@ -311,7 +312,7 @@ def test_a_silent_launcher_is_woken_or_else_replaced_and_its_tasks_run_on(
 def test_a_launch_whose_lease_is_over_starts_nothing(real: RealBench, make_launch: Launch) -> None:
     real.send(make_launch(A, SLEEP, lease=Lease(1, until_us=1)))
 
-    assert real.expect(ContainerFailed, A).reason == "host"
+    assert real.expect(ContainerFailed, A) == ContainerFailed(A, "host", LEASE_LOST)
 
 
 def test_exits_kept_by_a_killed_launcher_are_told_by_the_next(real: RealBench, make_launch: Launch) -> None:

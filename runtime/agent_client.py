@@ -91,20 +91,24 @@ class SandboxClient:
 
     async def _refresh(self) -> None:
         task = await read_task(self.client, self.task_id, self.framework_id)
-        is_host_awaited = False
+        may_return = False
         if task is None:
             # A new leader learns of a task when its agent returns, which may also happen between two questions.
             hosts = await self.client.query("agents", {"agent_id": self._task["agent_id"]})
-            is_host_awaited = any(host["state"] == "recovering" for host in hosts)
+            leader_searches = self.client.leader_searches
             for host in hosts:
                 if host["state"] == "active":  # the agent may have restarted at another address
                     self._task = self._task.copy()
                     self._task["agent_address"] = host["address"]
             task = await read_task(self.client, self.task_id, self.framework_id)
 
+            # What one leader has said about the host does not hold for the next leader.
+            has_new_leader = self.client.leader_searches != leader_searches
+            may_return = has_new_leader or any(host["state"] == "recovering" for host in hosts)
+
         if task is not None:
             self._task = task
-        elif not is_host_awaited:
+        elif not may_return:
             self._task = self._task.copy()  # the row is the caller's
             self._task["state"] = TaskState.GONE
 

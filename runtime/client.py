@@ -111,6 +111,8 @@ class Client:
         """If longer than `timeout_s`, a request to the leader is repeated for this long. For those who follow a job."""
         self.outages = 0
         """How often such a request was repeated."""
+        self.leader_searches = 0
+        """How often the leader did not answer at once. Answers with the same count have come from the same leader."""
         self.silent_agents: set[str] = set()
         """The ids of the agents whose saved results were read because they did not answer."""
         self._waiting_text = f"waiting for a leading master at {', '.join(map(name_of, masters))}"
@@ -345,6 +347,8 @@ class Client:
                 search.lost()
                 search.advance()
             elif not isinstance(answer, Refused) or answer.reason not in ASK_ELSEWHERE:
+                if attempt or search.current != self._leader:
+                    self.leader_searches += 1
                 self._leader = search.current
                 self._heard_follower = False
                 self._has_met_leader = True

@@ -47,6 +47,16 @@ def test_a_hint_is_followed_and_remembered() -> None:
     assert asked_by(client, answers) == ([C], ANSWER)
 
 
+def test_a_search_for_the_leader_is_counted_and_a_plain_answer_is_not() -> None:
+    client = Client((A, B, C), None)
+    counts = []
+    for leader in (A, A, C, C, B):
+        asked_by(client, dict.fromkeys((A, B, C), refers_to(leader)) | {leader: ANSWER})
+        counts.append(client.leader_searches)
+
+    assert counts == [0, 0, 1, 1, 2]
+
+
 def test_a_leader_that_is_silent_is_passed_over_though_others_name_it() -> None:
     client = Client((A, B, C), None)
     asked_by(client, {A: ANSWER})

@@ -115,6 +115,8 @@ def test_reading_a_growing_file_ends(sandbox: SandboxClient, tmp_path: Path) -> 
     [
         (["", "recovering", "", "RUNNING", "FINISHED"], b"b!"),
         (["", "active", "RUNNING", "FINISHED"], b"b!"),
+        (["", "active", "election", "", "RUNNING", "FINISHED"], b"b!"),
+        (["", "election", "active", ""], b"b"),
         (["", "active", ""], b"b"),
         (["", "", ""], b"b"),
     ],
@@ -122,11 +124,15 @@ def test_reading_a_growing_file_ends(sandbox: SandboxClient, tmp_path: Path) -> 
 def test_following_goes_on_while_a_new_leader_waits_for_the_agent(
     sandbox: SandboxClient, tmp_path: Path, answers: list[str], expected: bytes
 ) -> None:
-    """`answers` are the states of the task, or in lower case of its host; an empty one stands for no row."""
+    """`answers` are the states of the task, or in lower case of its host; an empty one stands for no row.
+    After `election`, another leader answers."""
     states = iter(answers)
 
     async def query(*_: object) -> list[dict[str, str]]:
         state = next(states)
+        if state == "election":
+            sandbox.client.leader_searches += 1
+            state = next(states)
         if state == "FINISHED":
             (tmp_path / "sandbox/out/b").write_text("b!")
         row = dict.fromkeys(("container_id", "agent_id", "agent_address", "launched_us"), "x")
@@ -136,7 +142,7 @@ def test_following_goes_on_while_a_new_leader_waits_for_the_agent(
         pieces = sandbox.pieces("out/b", 0, follow=True, on_dropped=print, on_truncated=print)
         return b"".join([piece async for piece in pieces])
 
-    vars(sandbox.client).update(query=query, sleep=lambda _: asyncio.sleep(0))
+    vars(sandbox.client).update(query=query, sleep=lambda _: asyncio.sleep(0), leader_searches=0)
     assert asyncio.run(follow()) == expected
 
 

@@ -2,37 +2,31 @@
 
     sudo python -m benchmarks.peers.rsync_against_sshd [--mib 256] [--delay-ms 30] [--rounds 3]
 
-Needs Debian's openssh-server, rsync and iproute2. The laptop and the cluster have network namespaces of their own. This
-process carries the packets between them, because not every kernel has netem; the delay is that of a round trip. The
-laptop reaches the agent only through the master. Times include the start of ssh.
+Needs Debian's openssh-server, rsync and iproute2. The laptop and the cluster have network namespaces of their own. The
+delay between them is that of a round trip. The laptop reaches the agent only through the master.
+Times include the start of ssh.
 """
 
 from __future__ import annotations
 
 import argparse
-import fcntl
 import filecmp
 import os
-import queue
 import statistics
-import struct
 import subprocess
 import sys
-import threading
 import time
 from collections import defaultdict
-from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.measuring import fresh_cluster, quiet
+from benchmarks.slow_link import TUN, Link, connect_devices, open_device
 from mesos_actor.testing import LocalCluster
 
 SERVER = "10.78.0.1"
 LAPTOP = "10.78.0.2"
 MTU_BYTES = 60_000
 """Large packets keep the link's own use of the CPU small."""
-TUNSETIFF = 0x400454CA
-TUN_WITHOUT_HEADER = 0x1001
 SSHD_CONFIG = """
 Host sshd
     HostName {server}
@@ -47,48 +41,16 @@ def run(*command: str | Path) -> None:
     subprocess.run(command, check=True)
 
 
-def open_tun(name: str) -> int:
-    descriptor = os.open("/dev/net/tun", os.O_RDWR)
-    fcntl.ioctl(descriptor, TUNSETIFF, struct.pack("16sH22x", name.encode(), TUN_WITHOUT_HEADER))
-    return descriptor
-
-
-@dataclass
-class Link:
-    round_trip_s: float
-
-
-def carry_packets(source: int, target: int, link: Link) -> None:
-    packets: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
-
-    def receive() -> None:
-        while packet := os.read(source, MTU_BYTES):
-            packets.put((time.monotonic() + link.round_trip_s / 2, packet))
-
-    def deliver() -> None:
-        while True:
-            due_s, packet = packets.get()
-            if (wait_s := due_s - time.monotonic()) > 0:
-                time.sleep(wait_s)
-            os.write(target, packet)
-
-    for work in (receive, deliver):
-        threading.Thread(target=work, daemon=True).start()
-
-
 def connect_laptop(round_trip_s: float) -> Link:
-    near = open_tun("near")
-    far = open_tun("far")
+    near = open_device("near", TUN)
+    far = open_device("far", TUN)
     run("ip", "netns", "add", "laptop")
     run("ip", "link", "set", "far", "netns", "laptop")
     for ip, device, address in ((["ip"], "near", SERVER), (["ip", "-n", "laptop"], "far", LAPTOP)):
         run(*ip, "link", "set", "lo", "up")
         run(*ip, "address", "add", f"{address}/24", "dev", device)
         run(*ip, "link", "set", device, "mtu", str(MTU_BYTES), "up")
-    link = Link(round_trip_s)
-    carry_packets(near, far, link)
-    carry_packets(far, near, link)
-    return link
+    return connect_devices(near, far, round_trip_s)
 
 
 def start_sshd(key: Path) -> str:

@@ -27,13 +27,13 @@ import psutil
 from benchmarks.measuring import fresh_cluster, quiet
 from benchmarks.peers.rsync_against_sshd import (
     SERVER,
-    Link,
     connect_laptop,
     run,
     run_again_in_namespaces,
     start_job,
     start_sshd,
 )
+from benchmarks.slow_link import Link
 from mesos_actor.testing import LocalCluster
 
 OURS = (sys.executable, "-m", "mesos_actor")

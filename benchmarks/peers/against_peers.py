@@ -48,6 +48,7 @@ from benchmarks.peers.real_slurm import PACKAGES, find_slurm, unpack
 REPEATS = 7
 """Of a command; the median counts."""
 SETTLE_S, IDLE_S = 6, 10
+HELD_TASKS = 20
 THREE_MASTERS = 0
 """In place of a number of slots."""
 Entrant = tuple[type[Contestant], Path]
@@ -83,6 +84,7 @@ ROWS = {
     "graph": Row("a graph of {:,} tasks, a second", "graph", 2, 1_000, layers),
     "chain": Row("a chain of {:,} tasks, a second", "graph", 2, 200, chain),
     "wide": Row("{:,} `true` on 64 slots, a second", "array", 64, 20_000),
+    "memory": Row("memory for each further running task, MiB", "hold", 2 * HELD_TASKS),
     "idle": Row("three idle masters, % of a core", "start_three", THREE_MASTERS),
 }
 
@@ -144,7 +146,20 @@ def command_ms(command: Callable[[], Callable[[], object] | None]) -> float:
     return 1_000 * took_s
 
 
+def task_memory_mib(system: Any) -> float:
+    """Return by how much the system's processes grow for each task, from HELD_TASKS tasks to twice as many."""
+    totals_mib = []
+    for running in (HELD_TASKS, 2 * HELD_TASKS):
+        system.hold(HELD_TASKS)
+        system.wait_for_sleepers(running)
+        time.sleep(SETTLE_S)
+        totals_mib.append(system.memory_mib())
+    return float(totals_mib[1] - totals_mib[0]) / HELD_TASKS
+
+
 def measure(system: Contestant, row: str, scale: float) -> float:
+    if row == "memory":
+        return task_memory_mib(system)
     method = getattr(system, ROWS[row].method)
     if not ROWS[row].tasks:
         return statistics.median(command_ms(method) for _ in range(REPEATS))

@@ -1,7 +1,8 @@
 """The systems that against_peers.py compares, each driven by the commands that its users type.
 
 A class has a method for each thing that its system can do: `start`, `start_three`, `status`, `jobs`, `tasks`, `submit`,
-`run`, `array` and `graph`. `submit` returns a function that waits for the job; `run` and the last two wait themselves.
+`run`, `array`, `graph` and `hold`. `submit` returns a function that waits for the job; `run`, `array` and `graph` wait
+themselves. `hold` starts so many tasks that sleep, each as a job of its own.
 """
 
 from __future__ import annotations
@@ -17,16 +18,21 @@ from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar
 
-from benchmarks.measuring import cpu_s
+from benchmarks.measuring import cpu_s, memory_mib
 from benchmarks.peers.real_slurm import real_slurm
 from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, free_ports
 
 TRUE = "/bin/true"
+SLEEP = ("/bin/sleep", "3600")
 LIMIT_S = 300
 """For one command, or one wait."""
 RESIDENT_START_S = 3
 Graph = list[list[int]]
 """For each task, the earlier tasks that it waits for."""
+
+
+def _is_sleeper(pid: int) -> bool:
+    return Path(f"/proc/{pid}/cmdline").read_text().split("\0")[:-1] == list(SLEEP)
 
 
 class Contestant(ExitStack):
@@ -55,6 +61,14 @@ class Contestant(ExitStack):
     def cpu_s(self) -> float:
         """The CPU time so far of its living processes."""
         return sum(map(cpu_s, self._processes.living()))
+
+    def wait_for_sleepers(self, count: int) -> None:
+        """Return when so many of the tasks of `hold` run."""
+        self._until(lambda: sum(map(_is_sleeper, self._processes.living())) == count, 0.5)
+
+    def memory_mib(self) -> float:
+        """The proportional memory of its living processes, without the commands of the tasks of `hold`."""
+        return sum(memory_mib(pid) for pid in self._processes.living() if not _is_sleeper(pid))
 
     def _call(self, *command: object, stdin: str = "") -> str:
         words = list(map(str, command))
@@ -129,6 +143,10 @@ class MesosActor(Contestant):
 
     def array(self, count: int) -> None:
         self._cli("wait", self._cli("submit", "--instances", count, "--", TRUE))
+
+    def hold(self, count: int) -> None:
+        for _ in range(count):
+            self._cli("submit", "--", *SLEEP)
 
     def graph(self, graph: Graph) -> None:
         tasks = [{"name": f"t{n}", "command": [TRUE], "after": [f"t{m}" for m in on]} for n, on in enumerate(graph)]
@@ -212,12 +230,16 @@ class Nomad(Contestant):
     def jobs(self) -> None:
         self._call(self.program, "job", "status")
 
-    def submit(self, count: int = 1) -> Callable[[], object]:
+    def hold(self, count: int) -> None:
+        for _ in range(count):
+            self.submit(command=SLEEP)
+
+    def submit(self, count: int = 1, command: tuple[str, ...] = (TRUE,)) -> Callable[[], object]:
         self._jobs += 1
         task = {
             "Name": "t",
             "Driver": "raw_exec",
-            "Config": {"command": TRUE},
+            "Config": {"command": command[0], "args": command[1:]},
             "Resources": {"CPU": 100, "MemoryMB": 16},
             "LogConfig": {"MaxFiles": 1, "MaxFileSizeMB": 1},
         }

@@ -67,6 +67,13 @@ def test_every_page_that_code_or_a_message_names_exists() -> None:
     assert sorted(missing) == []
 
 
+def test_the_sweep_of_the_readme_is_that_of_the_guide_whose_commands_are_run() -> None:
+    section = (ROOT / "README.md").read_text().partition("## When a sweep fails")[2]
+    shown = section.split("```")[1].splitlines()[1:]
+
+    assert len(shown) > 5 and set(shown) <= set((ROOT / "docs/work/sweeps.md").read_text().splitlines())
+
+
 def test_the_job_files_are_valid() -> None:
     texts = "".join(page.read_text() for page in (ROOT / "README.md", *HAND_WRITTEN))
     texts = texts.replace('uris = ["', 'uris = ["/')  # the command line reads relative paths before it checks a file

@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import os
 import struct
 import subprocess
+from collections.abc import Generator
 from pathlib import Path
 
 EXT4_IOC_SHUTDOWN = 0x8004587D
 EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 """Write neither the journal nor any data. xfstests imitates a power cut in the same way."""
+LOOP_SET_STATUS64 = 0x4C04
+LOOP_GET_STATUS64 = 0x4C05
+LOOP_INFO_BYTES = 232
+SIZE_LIMIT_OFFSET_BYTES = 32
+"""Of `lo_sizelimit` in `struct loop_info64`."""
+UNUSED_BYTES = 1_024
+"""ext4 leaves the beginning of its device to a boot loader."""
 
 
 class LoopDisk:
@@ -26,10 +35,24 @@ class LoopDisk:
         self._mount()
 
     def _mount(self) -> None:
-        subprocess.run(["mount", "-o", "loop", self._image, self.directory], check=True)
+        # `mount -o loop` would take the file's old device, and with that device the dead file system.
+        self._device = subprocess.check_output(["/sbin/losetup", "--find", "--show", self._image], text=True).strip()
+        try:
+            subprocess.run(["mount", self._device, self.directory], check=True)
+        finally:
+            subprocess.run(["/sbin/losetup", "--detach", self._device], check=True)  # which waits for the last unmount
 
     def unmount(self) -> None:
         subprocess.run(["umount", "--lazy", self.directory], check=True)
+
+    @contextlib.contextmanager
+    def hang(self) -> Generator[None]:
+        """Let every write wait until the block ends. No signal ends such a wait."""
+        subprocess.run(["/sbin/fsfreeze", "--freeze", self.directory], check=True)
+        try:
+            yield
+        finally:
+            subprocess.run(["/sbin/fsfreeze", "--unfreeze", self.directory], check=True)
 
     def cut_power(self) -> None:
         """Drop all that the kernel has not written yet. Every later write fails, until `restore_power`."""
@@ -41,10 +64,14 @@ class LoopDisk:
 
     def restore_power(self) -> None:
         """Mount what has reached the disk, which replays the journal."""
+        self._shrink_device()
         self.unmount()
-
-        # Another mount namespace may still hold the dead file system, and mounting the same file would return that one.
-        copy = self._image.with_suffix(".copy")
-        subprocess.run(["cp", "--sparse=always", self._image, copy], check=True)
-        copy.replace(self._image)
         self._mount()
+
+    def _shrink_device(self) -> None:
+        """Another mount namespace may still hold the dead file system, which must never write to the file again."""
+        status = bytearray(LOOP_INFO_BYTES)
+        with open(self._device, "rb") as device:
+            fcntl.ioctl(device, LOOP_GET_STATUS64, status)
+            struct.pack_into("Q", status, SIZE_LIMIT_OFFSET_BYTES, UNUSED_BYTES)
+            fcntl.ioctl(device, LOOP_SET_STATUS64, status)

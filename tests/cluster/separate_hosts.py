@@ -70,6 +70,9 @@ class _Namespaces:
             self.end()
             raise OSError(f"no namespaces for {arguments}; the cause is on standard error")
 
+    def run(self, *command: str) -> None:
+        self._feed("", *command)
+
     def _feed(self, text: str, *command: str) -> None:
         entering = ("nsenter", "-t", str(self.pid), "-n")
         subprocess.run((*entering, *command), input=text, text=True, env={"PATH": PATH}, check=True)

@@ -25,12 +25,14 @@ from mesos_actor.simulation.judge.record import (
 )
 from tests.cluster.separate_hosts import Network, wait_until, why_impossible
 from tests.rig.checks import Claim, check_cluster, check_promises, complete_record
+from tests.rig.faults.disks import FILLER
 from tests.rig.premises import Premises
 from tests.rig.scenarios import SCENARIOS, Scenario
 from tests.rig.schedules import overlapping
 
 CANNOT_RUN_HERE = 3
 CLONE_NEWNS = 0x20000
+TOO_LARGE_TO_KEEP = ("sandboxes", "images", "*.ext4", "*.pt", FILLER)
 
 
 def play(premises: Premises, scenario: Scenario, plants_loss: bool) -> Iterator[Claim]:
@@ -63,12 +65,14 @@ def keep_records(premises: Premises, output: Path, has_passed: bool) -> None:
     if has_passed:
         return
 
-    for listing in ("status", "jobs --all", "tasks", "history --limit 0"):
+    since = f"--since {premises.start_time}"
+    for listing in ("status", f"jobs --all {since}", "tasks", f"history --limit 0 {since}"):
         ended = premises.operator.attempt(f"mesos-actor {listing}")
         (output / f"{listing.split()[0]}.txt").write_text(ended.stdout + ended.stderr)
     # tar fails when a daemon writes meanwhile, but the archive is of use all the same.
-    archive = ["tar", "--warning=none", "--exclude=sandboxes", "--exclude=*.ext4", "-czf", str(output / "disks.tar.gz")]
-    subprocess.run([*archive, "-C", premises.network.directory, "."], check=False)
+    archive = ["tar", "--warning=none", "-czf", str(output / "disks.tar.gz")]
+    exclusions = [f"--exclude={pattern}" for pattern in TOO_LARGE_TO_KEEP]
+    subprocess.run([*archive, *exclusions, "-C", premises.network.directory, "."], check=False)
 
 
 def make_mounts_private() -> None:

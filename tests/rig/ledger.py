@@ -12,9 +12,11 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from mesos_actor.simulation.judge.files import BatchFile, ServiceFile
-from mesos_actor.simulation.judge.record import NEVER, EndedBy, Job, Process, Record
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, Job, Process, Record, Trouble, TroubleKind
 
 EFFECT = "effect "
+MIN_PULL_S = 5
+"""A task that starts sooner after its launch has not waited for an image."""
 SILENCE_S = 5
 """A witness that has written nothing for this long is dead."""
 
@@ -26,6 +28,7 @@ class HistoryRow(msgspec.Struct, frozen=True):
     task_id: str
     hostname: str
     launched_us: int
+    started_us: int
     ended_us: int
     cpus_milli: int
     message: str = ""
@@ -143,6 +146,34 @@ def add_history(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[
                 process.ended_by = _read_killer(row.message)
 
     record.processes.sort(key=lambda process: process.start_s)
+
+
+def add_pulls(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[str, str]) -> None:
+    """Add the times in which tasks had their room and waited for their image, since no witness runs before the pull."""
+    files = {job_id: job.file for job in record.jobs for job_id in job.ids}
+    for row in rows:
+        file = files.get(row.framework_id)
+        group = file.group_of(row.task_id) if isinstance(file, BatchFile) else None
+        start_s = row.launched_us / 1e6 - record.epoch_s
+        end_s = (row.started_us or row.ended_us) / 1e6 - record.epoch_s
+        if group is None or not group.container or not row.launched_us or end_s - start_s < MIN_PULL_S:
+            continue
+
+        host = host_names.get(row.hostname, row.hostname)
+        room = Process(
+            job_id=row.framework_id,
+            task_id=row.task_id,
+            index=-1,
+            host=host,
+            command=(),
+            amounts=group.amounts,
+            start_s=start_s,
+            end_s=end_s,
+        )
+        record.held_rooms.append(room)
+        record.troubles.append(Trouble(TroubleKind.PULL, host, start_s, end_s))
+
+    record.troubles.sort(key=lambda trouble: trouble.start_s)
 
 
 def _read_killer(message: str) -> EndedBy:

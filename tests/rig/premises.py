@@ -39,10 +39,11 @@ HOST_CPUS = 4
 AGENT_OPTIONS = ("--isolation", "process", "--resources", f"cpus:{HOST_CPUS};mem:16GiB;disk:16GiB")
 COPY_SUFFIX = "-copy"
 SMALL_DISK_BYTES = 64 << 20
-LOOP_DISK_BYTES = 4 << 30
 MAX_THREADS = 64
 MISSED_PINGS = 3
 """The judge lets no shorter silence be a cause to give up a host."""
+RESULTS_LOST = 74
+"""The exit status of a `wait` that could not fetch all output files."""
 LONGEST_JOB_S = 900
 """After this long, a run gives up a command. None needs more than three minutes on an empty cluster."""
 
@@ -65,8 +66,8 @@ class Layout(NamedTuple):
     """Otherwise the agents get the cluster's key."""
     has_small_disks: bool = False
     """Whether each work directory is a file system of its own, which a fault can fill."""
-    has_loop_disks: bool = False
-    """Whether each agent's work directory is an ext4 of its own, on which a power cut loses what was not synced."""
+    loop_disk_bytes: int = 0
+    """Above 0, each agent's work directory is an ext4 of this size, on which a power cut loses what was not synced."""
     ping_interval_ms: int = 5_000
     variables: Mapping[str, str] = {}
 
@@ -111,6 +112,9 @@ class Person:
     def rows(self, listing: str) -> Any:
         return json.loads(self.run(f"mesos-actor {listing} --json --timeout 3m"))
 
+    def list_jobs(self) -> Any:
+        return self.rows(f"jobs --all --since {self.premises.start_time}")
+
     def apply(self, file: dict[str, Any], directory: str = ".") -> Job:
         """Submit a batch or a service whose tasks write to the ledger, and tell the judge of the job."""
         witness = ["python3", "-IS", str(self.directory / "witness.py"), str(self.premises.ledger)]
@@ -124,7 +128,7 @@ class Person:
         self.run(f"mkdir -p {directory}; cd {directory}; mesos-actor apply --timeout 3m {path}")
         version.done_s = self.premises.now_s()
 
-        job_ids = [row["framework_id"] for row in self.rows("jobs --all") if row["name"] == file["name"]]
+        job_ids = [row["framework_id"] for row in self.list_jobs() if row["name"] == file["name"]]
         job = Job(ids=job_ids, user=self.user, versions=[version])
         self.premises.record.jobs.append(job)
         return job
@@ -132,11 +136,15 @@ class Person:
     def wait(self, job: Job, directory: str = ".") -> subprocess.CompletedProcess[str]:
         """Wait for a batch, and tell the judge which outcome the cluster claims."""
         ended = self.attempt(f"cd {directory}; mesos-actor wait --timeout 3m {job.ids[0]}")
-        for row in self.rows("jobs --all"):
+        self.record_outcome(job)
+        return ended
+
+    def record_outcome(self, job: Job) -> None:
+        """Tell the judge which outcome the cluster claims, if the job has ended."""
+        for row in self.list_jobs():
             if row["framework_id"] in job.ids and row.get("ended_us"):
                 job.ended_s = row["ended_us"] / 1e6 - self.premises.record.epoch_s
                 job.outcome = row["outcome"]
-        return ended
 
 
 def describe_machine(name: str, since_s: float) -> Machine:
@@ -185,6 +193,11 @@ class Premises:
     def now_s(self) -> float:
         """Return the time of the record."""
         return time.time() - self.record.epoch_s
+
+    @property
+    def start_time(self) -> str:
+        """When the run began, as `--since` takes it. A cluster may have a past before that."""
+        return time.strftime("%Y-%m-%dT%H:%M", time.localtime(self.record.epoch_s))
 
     def say(self, text: str) -> None:
         print(f"{self.now_s():5.0f} s  {text}\n", end="", flush=True)  # one write, since several threads speak
@@ -261,7 +274,9 @@ class Premises:
         return Node("master", name, host, (*MESOS_ACTOR, "start", "--as", "master", "--key-dir", "keys"))
 
     def _add_agent(self, name: str) -> None:
-        disk = LoopDisk(self.network.directory / name / name, LOOP_DISK_BYTES) if self.layout.has_loop_disks else None
+        disk = None
+        if self.layout.loop_disk_bytes:
+            disk = LoopDisk(self.network.directory / name / name, self.layout.loop_disk_bytes)
         host = self.add_host(name, has_cluster_key=not self.layout.invites_agents, work_dirs=[name, name + COPY_SUFFIX])
         if disk is not None:
             self.loop_disks[host] = disk

@@ -78,7 +78,7 @@ BAD_NETWORK = (
 )
 
 POWER_CUTS = (Fault("power-off-agent", operators.cut_power_and_uncordon, victims.agent, (0, 1), weight=30),)
-POWER_LAYOUT = Layout(masters=1, agents=2, teams=(Team("ads", "nobody", ("ada",)),), has_loop_disks=True)
+POWER_LAYOUT = Layout(masters=1, agents=2, teams=(Team("ads", "nobody", ("ada",)),), loop_disk_bytes=4 << 30)
 
 SCENARIOS = {
     "short": Scenario(STORM_LAYOUT, STORM_WORK, STORM, overlapping, minutes=0),

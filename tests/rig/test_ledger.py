@@ -12,14 +12,14 @@ import pytest
 from mesos_actor.simulation.judge.files import read_file
 from mesos_actor.simulation.judge.record import Host, Job, Record, Trouble, TroubleKind, Version
 from mesos_actor.simulation.judge.verdict import judge
-from tests.rig.ledger import read_ledger
+from tests.rig.ledger import HistoryRow, add_pulls, read_ledger
 
 FIRST = "1 c1 start a1 job t.0 0"
 SECOND = ["30 c2 start a1 job t.0 0", "39 c2 end 0"]
 
 
-def one_batch(ended_s: float = 40) -> Record:
-    version = Version(sent_s=0, done_s=0, file=read_file({"name": "b", "task": [{"name": "t"}]}))
+def one_batch(ended_s: float = 40, **keys: object) -> Record:
+    version = Version(sent_s=0, done_s=0, file=read_file({"name": "b", "task": [{"name": "t", **keys}]}))
     job = Job(ids=["job"], user="ada", versions=[version], ended_s=ended_s, outcome="finished")
     return Record(end_s=200, hosts=[Host(name="a1", amounts={"cpus": 1_000, "mem": 128_000})], jobs=[job])
 
@@ -45,6 +45,20 @@ def test_the_judge_reads_the_witnesses_lines(lines: list[str], promises: list[st
 
 def test_a_task_must_not_wait_beside_free_room() -> None:
     assert broken_promises(["150 c1 start a1 job t.0 0", "159 c1 end 0"], one_batch(160)) == ["work-starts"]
+
+
+@pytest.mark.parametrize(
+    ("container", "launched_s", "promises"),
+    [({"image": "large"}, 1, []), ({"image": "large"}, 140, ["work-starts"]), (None, 1, ["work-starts"])],
+)
+def test_only_the_pull_of_an_image_explains_a_late_start(
+    container: object, launched_s: int, promises: list[str]
+) -> None:
+    record = one_batch(160, container=container)
+    times_us = {"launched_us": launched_s * 10**6, "started_us": 150 * 10**6, "ended_us": 159 * 10**6}
+    add_pulls(record, [HistoryRow("job", "t.0", "a1", cpus_milli=1_000, message="", **times_us)], {})
+
+    assert broken_promises(["150 c1 start a1 job t.0 0", "159 c1 end 0"], record) == promises
 
 
 def test_a_power_cut_explains_a_silent_witness() -> None:

@@ -1,4 +1,4 @@
-"""Work directories that fill up, rot or are copied."""
+"""Work directories that fill up, hang, rot or are copied."""
 
 from __future__ import annotations
 
@@ -29,6 +29,13 @@ def fill_disk(premises: Premises, node: Node) -> Generator[None]:
         _fill(node.work_dir)
         yield
         (node.work_dir / FILLER).unlink()
+
+
+@contextlib.contextmanager
+def hang_disk(premises: Premises, agent: Node) -> Generator[None]:
+    """Needs `Layout.loop_disk_bytes`."""
+    with premises.away(agent), premises.loop_disks[agent.host].hang():
+        yield
 
 
 def _fill(directory: Path) -> None:

@@ -32,7 +32,7 @@ def pause(premises: Premises, node: Node) -> Generator[None]:
 
 @contextlib.contextmanager
 def cut_power(premises: Premises, node: Node) -> Generator[None]:
-    """With `Layout.has_loop_disks`, an agent loses what was not synced. Any other disk keeps all that was written."""
+    """With `Layout.loop_disk_bytes`, an agent loses what was not synced. Any other disk keeps all that was written."""
     nodes = premises.list_nodes_on(node.host)
     with contextlib.ExitStack() as troubles:
         if node.kind == "agent":

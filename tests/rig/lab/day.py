@@ -1,6 +1,7 @@
-"""A lab's day: six members of two teams keep the hosts full with every kind of work.
+"""A lab's day: seven members of two teams keep a year-old cluster full with every kind of work.
 
-Results must be right, and the teams must get their shares. The tasks mostly sleep, since all hosts share this machine.
+Results must be right, and the teams must get their shares. One member runs real trainings. The other members' tasks
+mostly sleep, since all hosts share this machine.
 """
 
 from __future__ import annotations
@@ -18,10 +19,12 @@ from mesos_actor.simulation.judge.record import (
     StatusAnswer,
 )
 from tests.rig.checks import Claim
-from tests.rig.lab.layout import TEAMS
+from tests.rig.lab.layout import REMOTE_MEMBER, TEAMS
+from tests.rig.lab.past import add_past, check_past
 from tests.rig.lab.pool import open_pool, serve_pool
 from tests.rig.lab.routines import ROUTINES, Shop, open_workplace
 from tests.rig.lab.shares import Sample, judge_shares
+from tests.rig.lab.sweeps import Sweeps
 from tests.rig.premises import HOST_CPUS, Premises
 from tests.rig.work.routines import Routine, Routines
 
@@ -45,6 +48,8 @@ class Day:
         self._samples: list[Sample] = []
         _fill_shared_directory(premises.shared)
         premises.operator.run("mesos-actor slurm install bin")
+        self._sweeps = Sweeps(premises)
+        add_past(premises)
         open_pool(premises)
         self._provider = premises.threads.submit(serve_pool, premises)
 
@@ -52,7 +57,9 @@ class Day:
         self._shop.open()
         open_workplace(premises.members["cy"])
         orders = Routine("finn", "orders", self._shop.place_order, pause_s=5, is_request=True)
-        self._routines = Routines(premises, (*ROUTINES, orders))
+        sweeps = Routine(REMOTE_MEMBER, "sweep", self._sweeps.run_sweep, pause_s=45)
+        scans = Routine(REMOTE_MEMBER, "scan", self._sweeps.run_scan, pause_s=60)
+        self._routines = Routines(premises, (*ROUTINES, orders, sweeps, scans))
         self._sampler = premises.threads.submit(self._sample_shares)
 
     def _sample_shares(self) -> None:
@@ -76,6 +83,8 @@ class Day:
         premises = self._premises
         yield from self._routines.finish()
         self._sampler.result()
+        yield from self._sweeps.finish()
+        yield from check_past(premises)
         if self._provider.done():  # before the run is over, only an error ends it
             self._provider.result()
         draw(Diary(self._samples, self._routines.outcomes, premises.marks), premises.shared / "results/day.png")

@@ -3,16 +3,24 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Generator
 
 from mesos_actor.simulation.judge.record import (
     MoveOrder,
 )
 from tests.cluster.separate_hosts import Host, wait_until
-from tests.rig.faults import links, operators, processes, victims
+from tests.rig.faults import disks, links, operators, processes, victims
 from tests.rig.lab.layout import DRAINED_HOST, STEADY_HOST, VANISHING_HOST
-from tests.rig.premises import Premises
+from tests.rig.lab.sweeps import GROUP
+from tests.rig.ledger import read_ledger
+from tests.rig.premises import LONGEST_JOB_S, Premises
 from tests.rig.schedules import Fault
+
+REPORT_S = 1
+"""About the time from a task's end to the report that it has finished. Linux by itself writes files after 30 s."""
+HANG_S = 210
+"""Long enough for the leader to give up the host."""
 
 
 def _find_host_of(premises: Premises, service: str) -> Host:
@@ -60,13 +68,40 @@ def move_volume(premises: Premises) -> Generator[None]:
     yield
 
 
+@contextlib.contextmanager
+def cut_power_after_a_training(premises: Premises) -> Generator[None]:
+    """The host has just written a model, which its owner fetches only in the evening."""
+    agents = {agent.name: agent for agent in premises.list_nodes("agent") if agent.name != VANISHING_HOST}
+    hosts: list[str] = []
+
+    with premises.ledger.open() as ledger:
+        lines = []
+        start_s = premises.now_s()
+
+        def has_training_finished() -> bool:
+            lines.extend(line for line in ledger if " alive" not in line)
+            for process in read_ledger(lines, premises.record):
+                if process.task_id.startswith(f"{GROUP}.") and process.has_succeeded and process.end_s > start_s:
+                    hosts.extend({process.host} & agents.keys())
+            return bool(hosts)
+
+        wait_until(has_training_finished, "a training finishes on a lasting host", LONGEST_JOB_S, pause_s=0.5)
+
+    time.sleep(REPORT_S)
+    premises.say(f"{hosts[0]} loses its power")
+    with processes.cut_power(premises, agents[hosts[0]]):
+        yield
+
+
 INCIDENTS = (
     Fault("kill-leader", processes.kill, victims.leader),
     Fault("crash-databases", crash_databases, interrupts=("orders",)),
     Fault("kill-agent", processes.kill, victims.named("a2")),
     Fault("cut-all-links", links.cut_all_links, lasts_s=(50, 50), interrupts=("orders", "ssh")),
+    Fault("power-off-agent", cut_power_after_a_training, lasts_s=(5, 5), interrupts=("orders", "ssh")),
     Fault("hang-mount", hang_a_mount),
     Fault("drain", operators.drain_and_reboot, victims.named(DRAINED_HOST)),
+    Fault("hang-disk", disks.hang_disk, victims.named(DRAINED_HOST), (HANG_S, HANG_S)),
     Fault("power-off-leader", processes.cut_power, victims.leader, (15, 15)),
     Fault("move-volume", move_volume, interrupts=("orders",)),
     Fault("reboot-agents", operators.reboot_in_turn, victims.all_agents, interrupts=("orders", "ssh")),

@@ -4,8 +4,17 @@ from __future__ import annotations
 
 from tests.rig.premises import Layout, Team
 
-TEAMS = (Team("ads", "nobody", ("ada", "ben", "cy")), Team("bio", "daemon", ("dee", "eve", "finn")))
-LAYOUT = Layout(agents=5, teams=TEAMS)
+TEAMS = (Team("ads", "nobody", ("ada", "ben", "cy")), Team("bio", "daemon", ("dee", "eve", "finn", "gil")))
+REMOTE_MEMBER = "gil"
+"""She works from home."""
+REGISTRY_NUMBER = 250
+REGISTRY = f"10.77.0.{REGISTRY_NUMBER}:5000"
+LAYOUT = Layout(
+    agents=5,
+    teams=TEAMS,
+    loop_disk_bytes=32 << 30,
+    variables={"MESOS_ACTOR_INSECURE_REGISTRIES": REGISTRY, "MESOS_ACTOR_VOLUME_ROOTS": "/var/cache"},
+)
 STEADY_HOST = "a1"
 """It has Spark's drivers, and the job with the ssh session."""
 DRAINED_HOST = "a4"

@@ -28,7 +28,8 @@ class Layer(NamedTuple):
 
 LAYERS = (
     Layer("finn", "orders", "bio: database and web", "#003F63"),
-    Layer("eve", "calls", "bio: Python calls and training", "#0072B2"),
+    Layer("eve", "calls", "bio: Python calls and a gang", "#0072B2"),
+    Layer("gil", "sweep", "bio: sweeps of PyTorch trainings", "#009E73"),
     Layer("dee", "array", "bio: arrays", "#8FCDF0"),
     Layer("cy", "spark", "ads: Spark and ssh", "#7A3500"),
     Layer("ben", "mpi", "ads: MPI by sbatch", "#D55E00"),

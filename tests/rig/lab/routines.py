@@ -12,12 +12,11 @@ import tomllib
 
 from tests.cluster.separate_hosts import wait_until
 from tests.rig.lab.layout import STEADY_HOST, VANISHING_HOST
-from tests.rig.premises import Person
+from tests.rig.premises import RESULTS_LOST, Person
 from tests.rig.work.job_files import make_batch, run_batch
 from tests.rig.work.routines import Routine
 
 INSTANCES = 40
-RESULTS_LOST = 74
 SPARK_PARTS = 12
 MPI_RANKS = 6
 CALLS = 60
@@ -92,6 +91,7 @@ def run_spark(member: Person, name: str) -> None:
     output = member.run(f"mesos-actor-spark-submit {options} --max-executors 2 sum_clicks.py {SPARK_PARTS}")
 
     expected = [[key, sum(range(key, 1000 * SPARK_PARTS, 97))] for key in range(97)]
+    assert output, "the driver's output has not arrived"
     assert json.loads(output.rpartition("\n")[2]) == expected, output
 
 

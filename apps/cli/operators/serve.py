@@ -205,6 +205,7 @@ def stop(
     from ....actors.problems.problem import counted, named
     from ....runtime.work_directory import STORE_FILE, check_owner
     from ...daemon.config import load_config
+    from ...daemon.greeting import OPENED_FILE
     from ...daemon.start_config import KINDS
     from ...daemon.stopping import end_daemon, end_tasks
 
@@ -219,10 +220,12 @@ def stop(
             if not directory.exists():
                 continue
             check_owner(directory)  # whoever can write there chooses the processes that get a signal
-            with activity(f"waiting for {KINDS[role]} and its tasks to end"):
+            is_open = role == "both" and (directory / OPENED_FILE).exists()
+            kind = "a cluster's first host" if is_open else KINDS[role]
+            with activity(f"waiting for {kind} and its tasks to end"):
                 pid, ended = end_daemon(directory)
                 if pid:
-                    print(f"stopped {KINDS[role]} (process {pid})", flush=True)
+                    print(f"stopped {kind} (process {pid})", flush=True)
                 if (directory / STORE_FILE).exists():
                     ended = sorted({*ended, *end_tasks(directory)})
                 if ended:
@@ -232,6 +235,8 @@ def stop(
         if pid or ended:
             has_ended = True
             print(AFTER_STOP[role])
+            if is_open:
+                print("tasks on other hosts keep running; to end those too, run mesos-actor stop on each host")
     if not has_ended:
         print(f"nothing runs in {settings.work_dir}; if start was given a --work-dir or --config, give the same here")
 

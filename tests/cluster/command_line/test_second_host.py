@@ -81,6 +81,9 @@ def test_a_one_host_cluster_is_opened_with_its_jobs_and_gets_a_second_host(netwo
     press_ctrl_c(first)
     start_in_terminal(first, "mesos-actor start", awaited=f"--advertise {first.ip}")
 
+    stopped = type_line(first, "mesos-actor stop")
+    assert stopped.startswith("stopped a cluster's first host") and "tasks on other hosts keep running" in stopped
+
 
 @pytest.mark.parametrize("option", ["--advertise 10.77.0.1", "--bind 0.0.0.0", "--bind 10.77.0.1"])
 def test_a_new_cluster_works_at_the_address_that_it_prints(network: Network, option: str) -> None:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ....protocol.errors import MesosActorError
+from ....actors.problems.problem import named
+from ....protocol.errors import MesosActorError, Unavailable
 from ....protocol.ids import id_error
 from ....runtime.agent_client import SandboxClient, check_path
 from ....runtime.client import Client
 from ....runtime.progress import tell
-from ...jobs.shell.results import find_result_tasks
+from ...jobs.shell.results import MAX_NAMED, find_result_tasks
 from ...jobs.shell.tasks import JobTarget
 from .copying import copy_out
 
@@ -25,22 +26,27 @@ async def copy_from_job(
     check_path(path, "path")
     tasks, is_single, gap = await find_result_tasks(client, target)
     copies = {}
+    unanswered = []
     for instance, task in tasks.items():
         sandbox = SandboxClient(client, task)
         if is_single and is_single_direct:
             copies[instance] = await copy_out(sandbox, path, destination)
             continue
         try:
-            if problem := id_error(instance):  # the name comes from a peer, and becomes a path here
-                raise MesosActorError(problem)
-            folder = Path(destination, instance)
-            folder.mkdir(parents=True, exist_ok=True)
-            copies[instance] = await copy_out(sandbox, path, f"{folder}/")
+            copies[instance] = await _copy_instance(sandbox, path, destination, instance)
         except OSError as error:
             raise MesosActorError(f"cannot write to {destination!r}: {error.strerror}") from None
+        except Unavailable as error:
+            unanswered.append(instance)
+            tell(f"{path} of {task['task_id']} on {task['hostname']}: {error}")
         except MesosActorError as error:
             tell(str(error))
 
+    if unanswered:
+        tell(
+            f"there was no answer about {named(unanswered, MAX_NAMED)}; find the cause with `mesos-actor status`, "
+            "and then repeat the copy"
+        )
     if missing := len(tasks) - len(copies):
         if gap:
             tell(gap)
@@ -50,3 +56,19 @@ async def copy_from_job(
     if gap:
         raise MesosActorError(f"the copy in {destination!r} is not known to be whole: {gap}")
     return copies
+
+
+async def _copy_instance(sandbox: SandboxClient, path: str, destination: str, instance: str) -> Path:
+    """Copy `path` into the instance's folder, and return the copy. Raises MesosActorError, OSError."""
+    if problem := id_error(instance):  # the name comes from a peer, and becomes a path here
+        raise MesosActorError(problem)
+
+    folder = Path(destination, instance)
+    is_new = not folder.exists()
+    folder.mkdir(parents=True, exist_ok=True)
+    try:
+        return await copy_out(sandbox, path, f"{folder}/")
+    except MesosActorError:
+        if is_new and not any(folder.iterdir()):  # in a listing, an empty folder would pass for a result
+            folder.rmdir()
+        raise

@@ -147,6 +147,31 @@ def test_the_file_of_a_failed_instance_does_not_pass_for_a_result(shared: Cluste
     shared.ok("files", "cp", f"{job}.1", "result", str(tmp_path / "one"))
 
 
+def test_an_instance_without_the_file_gets_no_folder(shared: Cluster, tmp_path: Path) -> None:
+    job = shared.batch("some", shell="test {} = 1 || echo {} > result", each=["0", "1"])
+    shared.ok("wait", job)
+
+    ended = shared.cli("files", "cp", job, "result", str(tmp_path / "copy"))
+
+    assert (ended.status, os.listdir(tmp_path / "copy")) == (1, ["t.0"])
+
+
+def test_a_copy_names_the_results_on_a_silent_host_which_can_be_made_anew(cluster: Cluster, tmp_path: Path) -> None:
+    job = submit_sweep(cluster, tmp_path, "lr=2", "lr=3")
+    cluster.agent.kill()
+
+    ended = cluster.cli("files", "cp", "--timeout", "1s", job, "result", str(tmp_path / "copy"))
+
+    assert (ended.status, os.listdir(tmp_path / "copy")) == (1, [])
+    assert "result of sweep.1 on h1: " in ended.err and "no answer about sweep.0, sweep.1;" in ended.err
+
+    cluster.start_agent("h2")
+    cluster.ok("gone", "h1", "--lose", "results")
+    cluster.ok("wait", cluster.ok("submit", "--again", job).strip())
+    cluster.ok("files", "cp", job, "result", str(tmp_path / "copy"))
+    assert copied(tmp_path / "copy") == {"sweep.0": "lr=2", "sweep.1": "lr=3"}
+
+
 def test_a_copy_from_a_failed_run_does_not_pass_for_whole(shared: Cluster, tmp_path: Path) -> None:
     options = ("--name", "cut", *SMALL, "--instances", "3", "--max-running", "1", "--max-failures", "0")
     shared.cli("run", *options, "--", "false")

@@ -153,7 +153,7 @@ def test_an_instance_without_the_file_gets_no_folder(shared: Cluster, tmp_path: 
 
     ended = shared.cli("files", "cp", job, "result", str(tmp_path / "copy"))
 
-    assert (ended.status, os.listdir(tmp_path / "copy")) == (1, ["t.0"])
+    assert (ended.status, list(tmp_path.glob("copy/*"))) == (1, [tmp_path / "copy/t.0"])
 
 
 def test_a_copy_names_the_results_on_a_silent_host_which_can_be_made_anew(cluster: Cluster, tmp_path: Path) -> None:
@@ -162,7 +162,7 @@ def test_a_copy_names_the_results_on_a_silent_host_which_can_be_made_anew(cluste
 
     ended = cluster.cli("files", "cp", "--timeout", "1s", job, "result", str(tmp_path / "copy"))
 
-    assert (ended.status, os.listdir(tmp_path / "copy")) == (1, [])
+    assert (ended.status, list(tmp_path.glob("copy/*"))) == (1, [])
     assert "result of sweep.1 on h1: " in ended.err and "no answer about sweep.0, sweep.1;" in ended.err
 
     cluster.start_agent("h2")

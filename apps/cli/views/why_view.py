@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from ....features.jobs.summary import RESTORE_ADVICE, away_text, count_waiting, submitted_kind
+from ....features.jobs.summary import AGAIN_LABEL, RESTORE_ADVICE, away_text, count_waiting, submitted_kind
 from ....protocol.ids import id_number
 from ....protocol.task_state import HELD_BY_RESTORE
 from ...terminal.style import Style
@@ -145,6 +145,8 @@ def _progress(framework: JobRow, is_content: bool, fetching: int) -> Iterator[st
     text += f", {running} running"
     if fetching:
         text += f", {fetching} starting"
+    if AGAIN_LABEL in framework.get("labels", ()):  # earlier attempts may have running tasks too
+        text += " in this rerun"
     yield f"Progress: {text}." + (f" At this speed the job ends in {left}." if left else "")
     waiting = count_waiting(counts)
     if is_held_by_restore:

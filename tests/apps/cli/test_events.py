@@ -10,6 +10,7 @@ import pytest
 from mesos_actor.apps.cli.events import event_texts, period_us
 from mesos_actor.apps.cli.views.why_view import print_answer
 from mesos_actor.apps.terminal.style import PLAIN, Style
+from mesos_actor.features.jobs.summary import AGAIN_LABEL
 from mesos_actor.protocol.errors import InvalidInput
 
 NOW = datetime(2026, 6, 10, 3, 12)
@@ -81,3 +82,13 @@ def test_why_does_not_count_tasks_that_wait_for_their_image_as_running(capsys: p
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == "2 tasks have not started yet, because h1 is pulling the image ml: 1.0 MiB."
     assert "Progress: 0/3 finished, 1 running, 2 starting." in lines
+
+
+def test_why_says_that_it_counts_only_the_running_tasks_of_a_rerun(capsys: pytest.CaptureFixture[str]) -> None:
+    job: Any = {"kind": "framework", "number": 4, "name": "train", "state": "active", "text": "It waits"}
+    job |= {"job": {"kind": "batch"}, "labels": {AGAIN_LABEL: "F"}, "paused": "waits for job 3"}
+    job["progress"] = {"wanted": 6, "running": 0, "ready": 0, "done": 4, "failed": 0, "skipped": 0}
+
+    print_answer([job], (), {}, in_full=False)
+
+    assert "Progress: 4/6 finished, 0 running in this rerun.\nIt waits for job 3." in capsys.readouterr().out

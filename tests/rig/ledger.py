@@ -12,7 +12,17 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from mesos_actor.simulation.judge.files import BatchFile, ServiceFile
-from mesos_actor.simulation.judge.record import NEVER, EndedBy, Job, Process, Record, Trouble, TroubleKind
+from mesos_actor.simulation.judge.record import (
+    NEVER,
+    Amounts,
+    EndedBy,
+    Job,
+    Process,
+    Record,
+    Span,
+    Trouble,
+    TroubleKind,
+)
 
 EFFECT = "effect "
 MIN_PULL_S = 5
@@ -127,18 +137,7 @@ def add_history(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[
         start_s = row.launched_us / 1e6 - record.epoch_s
         end_s = row.ended_us / 1e6 - record.epoch_s
         if row.launched_us and row.framework_id not in judged:
-            guest = Process(
-                job_id=row.framework_id,
-                task_id=row.task_id,
-                index=-1,
-                host=host,
-                command=(),
-                amounts={"cpus": row.cpus_milli},
-                start_s=start_s,
-                end_s=end_s,
-                ended_by=EndedBy.ITSELF,
-            )
-            record.processes.append(guest)
+            record.processes.append(_make_stand_in(row, host, {"cpus": row.cpus_milli}, Span(start_s, end_s)))
 
         for process in killed:
             is_same_task = (process.job_id, process.task_id, process.host) == (row.framework_id, row.task_id, host)
@@ -160,20 +159,25 @@ def add_pulls(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[st
             continue
 
         host = host_names.get(row.hostname, row.hostname)
-        room = Process(
-            job_id=row.framework_id,
-            task_id=row.task_id,
-            index=-1,
-            host=host,
-            command=(),
-            amounts=group.amounts,
-            start_s=start_s,
-            end_s=end_s,
-        )
-        record.held_rooms.append(room)
+        record.held_rooms.append(_make_stand_in(row, host, group.amounts, Span(start_s, end_s)))
         record.troubles.append(Trouble(TroubleKind.PULL, host, start_s, end_s))
 
     record.troubles.sort(key=lambda trouble: trouble.start_s)
+
+
+def _make_stand_in(row: HistoryRow, host: str, amounts: Amounts, span: Span) -> Process:
+    """Return a process that only takes room."""
+    return Process(
+        job_id=row.framework_id,
+        task_id=row.task_id,
+        index=-1,
+        host=host,
+        command=(),
+        amounts=amounts,
+        start_s=span.start_s,
+        end_s=span.end_s,
+        ended_by=EndedBy.ITSELF,
+    )
 
 
 def _read_killer(message: str) -> EndedBy:

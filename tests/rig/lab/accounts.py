@@ -89,9 +89,11 @@ class Accounts:
             "show": self._member.rows(f"show {attempts[0].ids[0]}")["report"],
             "the page": self._read_page("report", attempts[0])["report"],
         }
+        true = ("finished", finished, [id_number(job.ids[0]) for job in attempts])
         for source, report in reports.items():
-            told = (report["state"], +Counter(report["instances"]), report["failures"], report["attempts"])
-            true = ("finished", finished, [], [id_number(job.ids[0]) for job in attempts])
+            told = (report["state"], +Counter(report["instances"]), report["attempts"])
+            if report["failures"]:
+                yield f"{name}: {source} still has the failures {report['failures']}"
             if told != true:
                 yield f"{name}: {source} has {told}, and the ledger {true}"
 

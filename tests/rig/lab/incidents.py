@@ -75,7 +75,7 @@ def cut_power_after_a_training(premises: Premises) -> Generator[None]:
     hosts: list[str] = []
 
     with premises.ledger.open() as ledger:
-        lines = []
+        lines: list[str] = []
         start_s = premises.now_s()
 
         def has_training_finished() -> bool:

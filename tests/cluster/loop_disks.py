@@ -27,6 +27,7 @@ class LoopDisk:
 
     def __init__(self, directory: Path, size_bytes: int) -> None:
         self.directory = directory
+        self.is_hanging = False
         self._image = directory.with_name(f"{directory.name}.ext4")
         directory.mkdir(parents=True)
         self._image.touch()
@@ -49,10 +50,12 @@ class LoopDisk:
     def hang(self) -> Generator[None]:
         """Let every write wait until the block ends. No signal ends such a wait."""
         subprocess.run(["/sbin/fsfreeze", "--freeze", self.directory], check=True)
+        self.is_hanging = True
         try:
             yield
         finally:
             subprocess.run(["/sbin/fsfreeze", "--unfreeze", self.directory], check=True)
+            self.is_hanging = False
 
     def cut_power(self) -> None:
         """Drop all that the kernel has not written yet. Every later write fails, until `restore_power`."""

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from benchmarks.slow_link import TAP, connect_devices, open_device
 from mesos_actor.simulation.judge.record import Span
-from tests.cluster.separate_hosts import Host
+from tests.cluster.separate_hosts import Host, wait_until
 from tests.rig.checks import Claim
 from tests.rig.lab.layout import REGISTRY
 from tests.rig.premises import Premises
@@ -66,11 +66,17 @@ class HomeLink:
             if self._is_finished or premises.is_over.is_set():
                 return
 
-            start_s = premises.now_s()
+            self._drops.append(Span(premises.now_s()))
             self._laptop.cut_from()
             time.sleep(rng.uniform(*DROP_S))
             self._laptop.heal()
-            self._drops.append(Span(start_s, premises.now_s()))
+            self._drops[-1] = Span(self._drops[-1].start_s, premises.now_s())
+
+    def was_dead_since(self, time_s: float) -> bool:
+        return any(drop.end_s > time_s for drop in self._drops)
+
+    def wait_until_up(self) -> None:
+        wait_until(lambda: not self.was_dead_since(self._premises.now_s()), "her link is back")
 
     def finish(self, fetch: Span) -> Claim:
         """End the drops, and return whether the link was as bad as intended, also during the `fetch` of the results."""

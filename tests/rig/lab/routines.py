@@ -10,9 +10,10 @@ import math
 import time
 import tomllib
 
+from mesos_actor.simulation.judge.outages import RECOVERY_S
 from tests.cluster.separate_hosts import wait_until
 from tests.rig.lab.layout import STEADY_HOST, VANISHING_HOST
-from tests.rig.premises import RESULTS_LOST, Person
+from tests.rig.premises import LONGEST_JOB_S, RESULTS_LOST, Person
 from tests.rig.work.job_files import make_batch, run_batch
 from tests.rig.work.routines import Routine
 
@@ -32,6 +33,13 @@ def run_array_with_files(member: Person, name: str) -> None:
     job = batch.ids[0]
 
     ended = member.wait(batch, f"~/{name}")
+    disks = member.premises.loop_disks.values()
+    if ended.returncode == RESULTS_LOST and any(disk.is_hanging for disk in disks):
+        # A host that is silent from the start is not waited for, so she repeats the command (docs/work/commands.md).
+        wait_until(lambda: not any(disk.is_hanging for disk in disks), "the disk answers", LONGEST_JOB_S)
+        time.sleep(RECOVERY_S)
+        ended = member.wait(batch, f"~/{name}")
+
     if ended.returncode == RESULTS_LOST:
         _check_only_vanished_files_are_missing(member, name, job)
         member.run(f"while mesos-actor hosts | grep -qw {VANISHING_HOST}; do sleep 5; done")

@@ -131,7 +131,12 @@ class Sweeps:
 
     def run_scan(self, member: Person, name: str) -> None:
         """An array for `sacct`, which lists only the jobs of Slurm's commands. One of its tasks fails."""
-        ended = member.attempt(f"sbatch --wait --parsable -J {name} scan.sbatch")
+        line = f"sbatch --wait --parsable -J {name} scan.sbatch"
+        start_s = self._premises.now_s()
+        ended = member.attempt(line)
+        if "Unable to contact" in ended.stderr and self._link.was_dead_since(start_s):  # as Slurm's, it gives up soon
+            self._link.wait_until_up()
+            ended = member.attempt(line)
         assert ended.returncode == SCAN_STATUS, f"status {ended.returncode}: {ended.stderr}"
         self._arrays.append(int(ended.stdout))
 

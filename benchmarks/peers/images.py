@@ -1,10 +1,10 @@
-"""The first and the second start of a task in a large image, against podman.
+"""The first start of a task in a large image, against podman's pull of that image.
 
     sudo python -m benchmarks.peers.images [--rounds 3]
 
-Needs Debian's docker-registry, podman and crun. The image has Python and PyTorch (containers.training_image), and comes
-from a registry on loopback. Each round begins with empty caches of images. Our task is that of a team's member. A start
-is timed until `true` has ended and the image is on disk: our pull syncs by itself, and podman's is followed by `sync`.
+Needs Debian's docker-registry and podman. The image has Python and PyTorch (containers.training_image), and comes from a
+registry on loopback. Each round begins with empty caches of images. Our task is that of a team's member, and runs `true`.
+podman only pulls, since it cannot start containers on every host. Each time includes a `sync` at the end.
 """
 
 from __future__ import annotations
@@ -30,17 +30,14 @@ class Starts(NamedTuple):
     second_s: float
 
 
-def time_starts(command: Sequence[str], env: Mapping[str, str] | None = None) -> Starts:
-    times_s = []
+def time_command(command: Sequence[str], env: Mapping[str, str] | None = None) -> float:
     os.sync()
-    for _ in Starts._fields:
-        began_s = time.perf_counter()
-        ended = subprocess.run(command, env=env, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
-        os.sync()
-        times_s.append(time.perf_counter() - began_s)
-        if ended.returncode:
-            raise SystemExit(f"{' '.join(command)} has failed: {ended.stderr}")
-    return Starts(*times_s)
+    began_s = time.perf_counter()
+    ended = subprocess.run(command, env=env, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    os.sync()
+    if ended.returncode:
+        raise SystemExit(f"{' '.join(command)} has failed: {ended.stderr}")
+    return time.perf_counter() - began_s
 
 
 def time_ours(image: str) -> Starts:
@@ -55,16 +52,16 @@ def time_ours(image: str) -> Starts:
         env["MESOS_ACTOR_KEY_DIR"] = str(cluster.directory / "ada")
         token = invitation.partition("join ")[2].split()[0]
         subprocess.check_output([*OURS, "join", token, "--key-dir", env["MESOS_ACTOR_KEY_DIR"]], env=env)
-        return time_starts([*OURS, "run", "--image", image, "--", "true"], env)
+        run = [*OURS, "run", "--image", image, "--", "true"]
+        return Starts(time_command(run, env), time_command(run, env))
 
 
-def time_podman(image: str) -> Starts:
+def time_podman(image: str) -> float:
     with tempfile.TemporaryDirectory(prefix="podman-") as directory:
         # In mounts of its own, since podman leaves its storage mounted.
         podman = ["unshare", "--mount", "podman", "--root", f"{directory}/root", "--runroot", f"{directory}/run"]
-        podman += ["--storage-driver", "overlay", "--runtime", "crun", "--events-backend", "none"]
-        like_ours = ("--cgroups", "disabled", "--network", "host", "--ulimit", "host")
-        return time_starts([*podman, "run", "--rm", "--quiet", "--tls-verify=false", *like_ours, image, "true"])
+        podman += ["--storage-driver", "overlay", "--events-backend", "none"]
+        return time_command([*podman, "pull", "--quiet", "--tls-verify=false", image])
 
 
 def main() -> None:
@@ -74,18 +71,19 @@ def main() -> None:
 
     training_image.build_image()
     print(quiet())
-    rounds: dict[str, list[Starts]] = {"mesos-actor": [], "podman": []}
+    ours: list[Starts] = []
+    pulls_s: list[float] = []
     with training_image.serve_on_loopback() as registry:
         image = f"{registry}/{training_image.NAME}:{training_image.TAG}"
         for number in range(options.rounds):
             print(f"round {number + 1} of {options.rounds}", file=sys.stderr)
-            rounds["mesos-actor"].append(time_ours(image))
-            rounds["podman"].append(time_podman(image))
+            ours.append(time_ours(image))
+            pulls_s.append(time_podman(image))
 
-    for name, starts in rounds.items():
-        first_s = statistics.median(start.first_s for start in starts)
-        second_s = statistics.median(start.second_s for start in starts)
-        print(f"{name}: first start {first_s:.1f} s, second start {second_s:.2f} s")
+    first_s = statistics.median(starts.first_s for starts in ours)
+    second_s = statistics.median(starts.second_s for starts in ours)
+    print(f"mesos-actor: first start {first_s:.1f} s, second start {second_s:.2f} s")
+    print(f"podman: pull {statistics.median(pulls_s):.1f} s")
 
 
 if __name__ == "__main__":

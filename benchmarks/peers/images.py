@@ -2,9 +2,9 @@
 
     sudo python -m benchmarks.peers.images [--rounds 3]
 
-Needs Debian's docker-registry and podman. The image has Python and PyTorch (containers.training_image), and comes from a
-registry on loopback. Each round begins with empty caches of images. Our task is that of a team's member, and runs `true`.
-podman only pulls, since it cannot start containers on every host. Each time includes a `sync` at the end.
+Needs Debian's docker-registry and podman. The image has Python and PyTorch (containers.training_image), and comes from
+a registry on loopback. Each round begins with empty caches of images. Our task is that of a team's member, and runs
+`true`. podman only pulls, since it cannot start containers on every host. Each time includes a `sync` at the end.
 """
 
 from __future__ import annotations

@@ -165,9 +165,11 @@ def _fill_disks(premises: Premises) -> None:
 
 def check_past(premises: Premises) -> Iterator[Claim]:
     """The history must still have the whole year. Old checkpoints must have made room, and their owner be told so."""
-    line = f"sacct --allusers -X -n -P -o JobName,State -S now-370days -E {premises.start_time}"
+    # Without an end of the period, since a copied job's request still has the time of its model.
+    line = "sacct --allusers -X -n -P -o JobName,State -S now-370days --name regression"
     found = Counter(premises.operator.run(line).splitlines())
-    yield Claim(found == {"regression|COMPLETED": PAST_JOBS // len(MODELS)}, f"sacct has the past year: {dict(found)}")
+    expected = {"regression|COMPLETED": 1 + PAST_JOBS // len(MODELS)}
+    yield Claim(found == expected, f"sacct has the past year: {dict(found)}")
 
     count = len(premises.operator.rows(f"history jobs --limit 0 --until {premises.start_time}"))
     yield Claim(count == PAST_JOBS, f"the history has {count:,} jobs of the past year")

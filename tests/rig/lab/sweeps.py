@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from benchmarks.containers import training_image
 from mesos_actor.simulation.judge.files import BatchFile
-from mesos_actor.simulation.judge.record import Job, Span, Version
+from mesos_actor.simulation.judge.record import NEVER, Job, Span, Version
 from tests.cluster.separate_hosts import wait_until
 from tests.rig.checks import Claim, claim_none
 from tests.rig.lab.accounts import Accounts
@@ -124,7 +124,10 @@ class Sweeps:
         self._accounts.check_failures(sweep.attempts[0], MISTAKES)
 
         _copy_repository(directory)
-        self._rerun(sweep, set().union(*MISTAKES.values()), "--workdir .")
+        unfinished = {index for indexes in MISTAKES.values() for index in indexes}
+        if any(order.is_removal and order.done_s < NEVER for order in self._premises.record.cordons):
+            unfinished |= self._accounts.find_successes_on(VANISHING_HOST, sweep.attempts)  # their files are gone
+        self._rerun(sweep, unfinished, "--workdir .")
         self._await_end(sweep)
         self._sweeps.append(sweep)
         assert sweep.attempts[-1].outcome == "finished", sweep.attempts[-1].outcome

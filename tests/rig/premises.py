@@ -37,6 +37,8 @@ from tests.rig.nodes import PROGRAMS, Kind, Node
 
 HOST_CPUS = 4
 AGENT_OPTIONS = ("--isolation", "process", "--resources", f"cpus:{HOST_CPUS};mem:16GiB;disk:16GiB")
+WITH_PRIORITY = ("sh", "-c", '[ ! -e /proc/$$/autogroup ] || echo -15 >/proc/$$/autogroup; exec nice -n -15 "$@"', "-")
+"""Linux may share the cores among sessions first, and then `nice` counts only within one session. See sched(7)."""
 COPY_SUFFIX = "-copy"
 SMALL_DISK_BYTES = 64 << 20
 MAX_THREADS = 64
@@ -68,6 +70,8 @@ class Layout(NamedTuple):
     """Whether each work directory is a file system of its own, which a fault can fill."""
     loop_disk_bytes: int = 0
     """Above 0, each agent's work directory is an ext4 of this size, on which a power cut loses what was not synced."""
+    favours_masters: bool = False
+    """Whether the masters get this machine's cores before the tasks do, as if they had machines of their own."""
     ping_interval_ms: int = 5_000
     variables: Mapping[str, str] = {}
 
@@ -271,7 +275,10 @@ class Premises:
         name = f"m{len(self._master_logs) + 1}"
         host = self.add_host(name, has_cluster_key=True, work_dirs=[name])
         self._master_logs[name] = host.log
-        return Node("master", name, host, (*MESOS_ACTOR, "start", "--as", "master", "--key-dir", "keys"))
+        command: tuple[str, ...] = (*MESOS_ACTOR, "start", "--as", "master", "--key-dir", "keys")
+        if self.layout.favours_masters:
+            command = (*WITH_PRIORITY, *command)
+        return Node("master", name, host, command)
 
     def _add_agent(self, name: str) -> None:
         disk = None

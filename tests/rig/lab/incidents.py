@@ -6,6 +6,7 @@ import contextlib
 import time
 from collections.abc import Generator
 
+from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.record import (
     MoveOrder,
 )
@@ -61,9 +62,16 @@ def hang_a_mount(premises: Premises) -> Generator[None]:
 @contextlib.contextmanager
 def move_volume(premises: Premises) -> Generator[None]:
     target = "a3" if _find_host_of(premises, "db").name == "a2" else "a2"
+    owner = premises.members["finn"]
+
+    def are_hosts_back() -> bool:
+        return not any("recovering" in row["state"] for row in premises.operator.rows("agents"))
+
+    # A move is refused while its hosts are finding a new leader, and the incident before this one has ended a leader.
+    wait_until(are_hosts_back, "the hosts have found the leader", RECOVERY_S, pause_s=1)
     order = MoveOrder(sent_s=premises.now_s(), volume="bio/db.data.0")
     premises.record.moves.append(order)
-    premises.members["finn"].run(f"mesos-actor volume move db.data.0 --to {target}")
+    owner.run(f"mesos-actor volume move db.data.0 --to {target}")
     order.done_s = premises.now_s()
     yield
 

@@ -13,6 +13,7 @@ LAYOUT = Layout(
     agents=5,
     teams=TEAMS,
     loop_disk_bytes=32 << 30,
+    favours_masters=True,
     variables={"MESOS_ACTOR_INSECURE_REGISTRIES": REGISTRY, "MESOS_ACTOR_VOLUME_ROOTS": "/var/cache"},
 )
 STEADY_HOST = "a1"

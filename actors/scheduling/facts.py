@@ -34,6 +34,8 @@ class Occupant(msgspec.Struct, eq=False):
     """Whether somebody has asked for it to be killed."""
     is_preempted: bool = False
     """Whether the cluster is taking its room away, or it is a stopping copy of an elastic service. It ends soon."""
+    is_victim: bool = False
+    """Whether a preemption has asked for it to be killed."""
     number: int = 0
     """A later task has a higher one."""
     subject: Hashable = None

@@ -171,6 +171,7 @@ class MasterFacts(HostFacts):
         # Any job may claim the room of an elastic copy that is stopping, so the plans of earlier jobs must count on it.
         is_ending = agent.is_ending(task)
         is_yielding = is_ending and owner.runs_until_stopped and owner.job.is_elastic
+        is_victim = task.killed_by == PREEMPTION
         return Occupant(
             owner.job,
             "task",
@@ -180,7 +181,8 @@ class MasterFacts(HostFacts):
             time_limit_us=task.summary.max_completion_ms * 1_000,
             runs_until_stopped=owner.runs_until_stopped,
             is_ending=is_ending,
-            is_preempted=is_yielding or task.killed_by == PREEMPTION,
+            is_preempted=is_yielding or is_victim,
+            is_victim=is_victim,
             number=task.number,
             subject=task,
         )

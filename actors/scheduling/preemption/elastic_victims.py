@@ -33,8 +33,10 @@ class ElasticTasks:
         if not job.is_elastic or holding.occupant.kind != "task":
             return False
 
-        # A service that fills the cluster stops a copy to make room for its update.
-        if holding.occupant.is_ending and job in self._state.replacing:
+        # A service that fills the cluster stops a copy to make room for its update. The room of a preempted copy is
+        # not for that: a plan that is made again during the grace period must find its earlier victims.
+        is_stopped_by_job = holding.occupant.is_ending and not holding.occupant.is_victim
+        if is_stopped_by_job and job in self._state.replacing:
             return False
 
         if job not in self._unyielding:

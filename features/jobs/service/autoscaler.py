@@ -104,11 +104,17 @@ class Autoscaler:
             self._ceiling = None
             return
 
-        is_replacing = any(copy.successor and copy.successor.task_id for copy in state.watched())
+        successors = [copy.successor for copy in state.watched() if copy.successor is not None]
+        is_replacing = any(successor.task_id for successor in successors)
         is_starved = 0 < state.trial.since_us < now_us - STARVED_US and not is_replacing
+        if not is_starved or state.trial.failures:
+            return
+
+        # The ceiling may come down several times in one update, since copies may be preempted meanwhile.
         empty = state.empty_slots(now_us)
-        if self._ceiling is None and is_starved and empty and not state.trial.failures:
-            placed = state.spec.instances - len(empty)
+        preempted = [successor for successor in successors if successor.was_preempted]
+        if empty or (preempted and not state.surplus):
+            placed = state.spec.instances - len(empty) - sum(successor.is_alone for successor in preempted)
             self._ceiling = table.bounded(max(1, placed - 1))
             state.set_instances(self._ceiling)
 

@@ -74,6 +74,8 @@ class Successor(msgspec.Struct, array_like=True):
     is_host_ephemeral: bool = False
     away: Successor | None = None
     """The successor before this one, if its host is unreachable and this one is not launched yet."""
+    was_preempted: bool = False
+    """Whether an earlier successor in this slot was preempted."""
 
 
 class OwnRoom(msgspec.Struct, array_like=True):

@@ -22,6 +22,7 @@ from ....protocol.ids import AgentId, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES
 from ....protocol.messages.values import Offer, Status, Task
 from ....protocol.resources.bundle import Resources
+from ....protocol.ownership import PREEMPTION
 from ....protocol.task_state import Source, TaskState, is_terminal
 from ..specs.services import ServiceSpec
 from .copies import Copy, Kills, Successor, Trial, holder_of, is_over, is_own_fault, is_ready, is_refused
@@ -450,7 +451,11 @@ class ServiceState(DesiredService):
     # -- launching --------------------------------------------------------------------------------------------------
 
     def missing(self, now_us: int) -> list[Missing]:
-        """The tasks that may be launched now: first for empty slots, then successors."""
+        """The tasks that may be launched now: first for empty slots, then successors.
+
+        Successors go before the spare copies of a service that scales by itself. A successor may get its room from
+        others' preemptible work, which would take that room back from a spare copy, again and again.
+        """
         empty: dict[int, Missing] = {}
         for copy in self.empty_slots(now_us):
             version = self.version_for(copy)
@@ -459,9 +464,16 @@ class ServiceState(DesiredService):
         groups = list(empty.values())
 
         waiting = [copy for copy in self._due_successors(now_us) if not self.lacks_volume(copy, self.wanted)]
-        if waiting:
-            groups.append(Missing(self.wanted, waiting, self._launch_successor))
-        return groups
+        if not waiting:
+            return groups
+
+        successors = Missing(self.wanted, waiting, self._launch_successor)
+        return [successors, *groups] if self.are_further_copies_spare else [*groups, successors]
+
+    @property
+    def are_further_copies_spare(self) -> bool:
+        """Whether the service scales by itself, and has its minimum."""
+        return self.spec.scale is not None and self.running >= self.spec.firm_copies
 
     def _due_successors(self, now_us: int) -> list[Copy]:
         """The slots whose successors may be launched now."""
@@ -613,6 +625,7 @@ class ServiceState(DesiredService):
         if successor.is_alone:
             self._keep_room(copy, successor, status, now_us)
         copy.successor = Successor(since_us=successor.since_us, is_alone=successor.is_alone)
+        copy.successor.was_preempted = successor.was_preempted or status.killed_by == PREEMPTION
         if status.state is TaskState.UNREACHABLE:
             copy.successor.away = successor
         self._persist(copy)

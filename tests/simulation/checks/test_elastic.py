@@ -238,6 +238,38 @@ def test_a_service_yields_down_to_its_present_minimum_and_grows_again() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("update", "update_age_s", "is_service"),
+    [
+        ({}, 0, True),
+        ({}, 10, False),
+        ({"healthy_after": "20s", "parallel": 2}, 10, True),
+        ({"order": "stop-first"}, 4, False),
+        ({"order": "stop-first", "healthy_after": "20s", "parallel": 2}, 0, True),
+    ],
+    ids=str,
+)
+def test_an_update_ends_although_a_newcomer_takes_half(
+    update: dict[str, Any], update_age_s: int, is_service: bool
+) -> None:
+    """A replacement may take preemptible room, and fair share takes that room back. The two must not take turns."""
+    scene = Scene(6)
+    service = submit(scene.sim, "service", scaling(1))
+    assert scene.running(MIN_AGE_S) == {"web": 6}
+    instruct(scene.sim, service, "apply", spec={**scaling(1), "env": {"VERSION": "2"}, "update": update})
+    scene.sim.run(update_age_s)
+
+    if is_service:
+        submit(scene.sim, "service", task("bob", scale={"max": 3, "shell": "count", "interval": 1}), "bob")
+    else:
+        scene.job("bob", 3)
+
+    assert scene.running(120) == {"web": 3, "bob": 3}
+    assert instruct(scene.sim, service)["update"]["done"]
+    assert scene.launches.total() <= 3 * 6, "each cpu may change hands twice"
+
+
+@pytest.mark.slow
 def test_a_service_yields_beside_a_planned_start() -> None:
     scene = Scene(9)
     scene.job("first", by="cid", cpus=3, run_s=30, time_limit=31)

@@ -21,8 +21,8 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES
 from ....protocol.messages.values import Offer, Status, Task
-from ....protocol.resources.bundle import Resources
 from ....protocol.ownership import PREEMPTION
+from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Source, TaskState, is_terminal
 from ..specs.services import ServiceSpec
 from .copies import Copy, Kills, Successor, Trial, holder_of, is_over, is_own_fault, is_ready, is_refused

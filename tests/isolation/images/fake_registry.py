@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import threading
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -31,6 +32,11 @@ class Registry:
 
             def log_message(self, format: str, *args: object) -> None:
                 """Silent."""
+
+            def handle(self) -> None:
+                """A client may drop a connection that it has kept open."""
+                with contextlib.suppress(ConnectionResetError):
+                    super().handle()
 
             def do_GET(self) -> None:
                 registry.requests.append((self.path, self.headers.get("Authorization", "")))

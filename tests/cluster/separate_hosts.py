@@ -186,7 +186,10 @@ class Host:
 
     def _signal_all(self, name: str) -> None:
         """Not by `run`, whose `timeout` would be stopped too. The shell reaches only the processes of this host."""
-        subprocess.run(self._inside("sh", "-c", f"kill -{name} -1"), check=True)
+        signalled = subprocess.run(self._inside("sh", "-c", f"kill -{name} -1"), capture_output=True, check=False)
+        is_idle = b"No such process" in signalled.stderr
+        if signalled.returncode and not is_idle:
+            raise ChildProcessError(f"{self.name}: kill -{name}: {signalled.stderr.decode()}")
 
     # -- commands -----------------------------------------------------------------------------------------------------
 

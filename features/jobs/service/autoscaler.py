@@ -6,6 +6,7 @@
 - A reading that lacks some tasks is a lower bound: it can add copies, but remove none.
 - A time without complete readings counts as if all copies had been needed. So a restart needs no stored window.
 - A service that has filled all room could never be updated. It has one copy fewer than fit, until the update is over.
+  It gives up one more whenever a successor is preempted, since it then holds more than its share.
 """
 
 from __future__ import annotations
@@ -61,6 +62,8 @@ class Autoscaler:
         self._read_us = 0
         #: The most copies during this update.
         self._ceiling: int | None = None
+        #: The empty slots that the ceiling has left. It comes down again only if more become empty.
+        self._empty_at_ceiling = 0
         self._complete_us: int | None = None
         #: Fewer copies with each entry, so the first is the window's maximum.
         self._needs: deque[_Need] = deque()
@@ -102,21 +105,28 @@ class Autoscaler:
         state = self._state
         if not state.behind or state.trial.stopped:
             self._ceiling = None
+            self._empty_at_ceiling = 0
+            return
+        if state.surplus:  # their room is not free yet
             return
 
-        successors = [copy.successor for copy in state.watched() if copy.successor is not None]
-        is_replacing = any(successor.task_id for successor in successors)
-        is_starved = 0 < state.trial.since_us < now_us - STARVED_US and not is_replacing
-        if not is_starved or state.trial.failures:
+        empty_count = len(state.empty_slots(now_us))
+        preempted = state.preempted_successors()
+        lacks_room = empty_count > self._empty_at_ceiling and self._is_starved(now_us)
+        if not (lacks_room or preempted):
             return
 
-        # The ceiling may come down several times in one update, since copies may be preempted meanwhile.
-        empty = state.empty_slots(now_us)
-        preempted = [successor for successor in successors if successor.was_preempted]
-        if empty or (preempted and not state.surplus):
-            placed = state.spec.instances - len(empty) - sum(successor.is_alone for successor in preempted)
-            self._ceiling = table.bounded(max(1, placed - 1))
+        placed = state.spec.instances - empty_count - sum(successor.is_alone for successor in preempted)
+        self._ceiling = table.bounded(max(1, placed - 1))
+        if self._ceiling < state.spec.instances:
             state.set_instances(self._ceiling)
+            state.forget_preemptions()
+        self._empty_at_ceiling = len(state.empty_slots(now_us))
+
+    def _is_starved(self, now_us: int) -> bool:
+        state = self._state
+        is_replacing = any(copy.successor and copy.successor.task_id for copy in state.watched())
+        return 0 < state.trial.since_us < now_us - STARVED_US and not (is_replacing or state.trial.failures)
 
     def _per_copy_milli(self, table: ScaleTable) -> int:
         return max(1, table.per_copy_milli(self._state.spec.resources("service").millicpus()))

@@ -75,7 +75,7 @@ class Successor(msgspec.Struct, array_like=True):
     away: Successor | None = None
     """The successor before this one, if its host is unreachable and this one is not launched yet."""
     was_preempted: bool = False
-    """Whether an earlier successor in this slot was preempted."""
+    """Whether an earlier successor in this slot was preempted, and the service has not given up a copy since."""
 
 
 class OwnRoom(msgspec.Struct, array_like=True):

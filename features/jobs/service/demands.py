@@ -112,7 +112,7 @@ class ServiceDemands:
         return sorted(found, key=lambda pair: not pair[0].is_replacement)
 
     def _is_replacement(self, copy: Copy) -> bool:
-        # Whoever has preempted a successor for fair share would do so again, before the next one is healthy.
+        # Until the service has become smaller, it would only lose the room again before the next successor is healthy.
         if copy.successor is not None and copy.successor.was_preempted and self._state.are_further_copies_spare:
             return False
         if not copy.task_id:

@@ -235,6 +235,18 @@ class DesiredService(ServiceCopies):
         """Have this valid number of copies."""
         self._change_service(replace(self.spec, instances=instances))
 
+    def preempted_successors(self) -> list[Successor]:
+        """The successors that wait because the one before them was preempted."""
+        successors = (copy.successor for copy in self.watched() if copy.successor is not None)
+        return [successor for successor in successors if successor.was_preempted and not successor.task_id]
+
+    def forget_preemptions(self) -> None:
+        """Let those successors go before the queue again, because the service has given up a copy for them."""
+        for copy in self.watched():
+            if copy.successor is not None and copy.successor.was_preempted:
+                copy.successor.was_preempted = False
+                self._persist(copy)
+
     def retire(self, name: str) -> None:
         """Stop the copy `SERVICE.INDEX`, or that with this task, and have one fewer. Raises InvalidInput."""
         self._refuse_every_host()

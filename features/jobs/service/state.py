@@ -21,7 +21,6 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES
 from ....protocol.messages.values import Offer, Status, Task
-from ....protocol.ownership import PREEMPTION
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Source, TaskState, is_terminal
 from ..specs.services import ServiceSpec
@@ -625,7 +624,7 @@ class ServiceState(DesiredService):
         if successor.is_alone:
             self._keep_room(copy, successor, status, now_us)
         copy.successor = Successor(since_us=successor.since_us, is_alone=successor.is_alone)
-        copy.successor.was_preempted = successor.was_preempted or status.killed_by == PREEMPTION
+        copy.successor.was_preempted = successor.was_preempted or status.is_preempted
         if status.state is TaskState.UNREACHABLE:
             copy.successor.away = successor
         self._persist(copy)

@@ -270,6 +270,23 @@ def test_an_update_ends_although_a_newcomer_takes_half(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("keys", [{}, {"scale_down": "highest"}], ids=str)
+def test_a_preempted_replacement_costs_one_copy_beside_a_batch_that_keeps_its_room(keys: dict[str, Any]) -> None:
+    scene = Scene(6)
+    service = submit(scene.sim, "service", {**scaling(1), **keys})
+    scene.sim.run(MIN_AGE_S)
+    update = {"healthy_after": "30s"}
+    instruct(scene.sim, service, "apply", spec={**scaling(1), **keys, "env": {"VERSION": "2"}, "update": update})
+    scene.sim.run(25)
+    scene.job("bob", 6)
+
+    fewest = min(scene.running(5)["web"] for _ in range(30))
+
+    assert fewest >= 2, "half of the cluster is its share, and one of these three is being replaced"
+    assert instruct(scene.sim, service)["update"]["done"]
+
+
+@pytest.mark.slow
 def test_a_service_yields_beside_a_planned_start() -> None:
     scene = Scene(9)
     scene.job("first", by="cid", cpus=3, run_s=30, time_limit=31)

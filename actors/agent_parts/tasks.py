@@ -562,6 +562,8 @@ class Tasks:
             killed = asked or message.killed
             # `overdue` is lost in a restart. Then a kill that nobody asked for is recognised by its time.
             overdue = entry.overdue or (message.killed and not asked and _is_past_limit(entry, ctx.now_us))
+            if message.exit_status is not None and not message.killed:  # it ended first, and the news came late
+                overdue = False
             started = stream.state is not TaskState.STAGING or stream.running_since_us > 0
             # A task that exits with 0 on its host's SIGTERM has not done its work, and looks like one that has.
             may_be_cut_short = message.exit_status != 0 or self._workload.has_got_sigterm

@@ -496,12 +496,19 @@ class Watcher:
                 tree.signal_if_same(pid, stat, signal.SIGKILL)
 
     def kill(self, container: Container, grace_s: float) -> None:
-        """Send the stop signal now and KILL to all after the grace period. A repeated call can only shorten it."""
-        if container.runner and not container.pid:
+        """Send the stop signal now and KILL to all after the grace period. A repeated call can only shorten it.
+
+        A command that has ended by itself does not count as killed, however late the launcher has learnt of that end.
+        """
+        was_ended = container.ended
+        if container.runner:
             self.on_answers()  # a command that runs already gets its grace period
-        if container.ended:
+        self.reap()
+        if was_ended:
             self.events.append(container.exit_event())
+        if container.ended or (container.main_gone and container.code is not None and not container.killed):
             return
+
         deadline = time.monotonic() + grace_s
         if container.deadline is None or deadline < container.deadline:
             container.deadline = deadline

@@ -107,6 +107,14 @@ def test_a_task_that_exits_well_after_its_time_limit_has_failed() -> None:
     assert updates(bench.port(exited)) == [("t", "FAILED", "MAX_COMPLETION_TIME_REACHED")]
 
 
+def test_a_task_that_has_failed_before_the_kill_at_its_time_limit_keeps_its_cause() -> None:
+    bench = agent()
+    container = start(bench, command("t", max_completion_ms=1_000))
+    bench.fire(f"completion:{container}")
+
+    assert updates(bench.port(ContainerExited(container, 3))) == [("t", "FAILED", "COMMAND_FAILED")]
+
+
 def test_a_task_that_has_ended_before_the_kill_at_its_time_limit_has_finished() -> None:
     bench = agent()
     container = start(bench, command("t", max_completion_ms=1_000))

@@ -11,11 +11,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
 from mesos_actor.isolation.launcher.client import _command
 from mesos_actor.isolation.launcher.launcher import LAUNCHES_A_TURN
 from mesos_actor.isolation.launcher.wire import OUTPUT_NAME, SOCKET_NAME, VERSION
+from tests.cluster.real_cluster import until
 from tests.isolation.launcher.launcher_host import Host
 from tests.patience import PATIENCE_S
 
@@ -172,6 +174,31 @@ def test_a_command_that_makes_the_launcher_its_tracer_is_killed_when_it_stops(ho
 
     # Where the kernel forbids tracing, the signal is ignored.
     assert link.hear_kind("exited")["code"] in (-signal.SIGKILL, 0) and launcher.poll() is None
+
+
+@pytest.mark.parametrize("status", [0, 3])
+@pytest.mark.parametrize("grace_ms", [0, 5_000])
+@pytest.mark.parametrize("leftover", ["", "sleep 999 &"], ids=["alone", "with-a-leftover"])
+def test_a_command_that_ends_while_the_launcher_stands_still_does_not_count_as_killed(
+    host: Host, tmp_path: Path, status: int, grace_ms: int, leftover: str
+) -> None:
+    """A launcher that has waited for its disk finds the command's end and the kill for its time limit together."""
+    launcher = host.start_as_subreaper()
+    link = host.link()
+    link.greet()
+    os.mkfifo(tmp_path / "go")
+    link.launch("a.1", "sh", "-c", f"{leftover} read line <go; exit {status}", cwd=tmp_path)
+    command = psutil.Process(link.hear_kind("started")["pid"])
+
+    launcher.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, launcher.pid, os.WSTOPPED)
+    link.say(k="kill", id="a.1", grace_ms=grace_ms)
+    (tmp_path / "go").write_text("\n")
+    until(lambda: command.status() == psutil.STATUS_ZOMBIE, "the command has ended")
+    launcher.send_signal(signal.SIGCONT)
+
+    exited = link.hear_kind("exited")
+    assert (exited["code"], exited["killed"]) == (status, False)
 
 
 def test_inputs_leave_descriptors_for_other_launches(host: Host, tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from tests.rig.schedules import Fault
 REPORT_S = 1
 """About the time from a task's end to the report that it has finished. Linux by itself writes files after 30 s."""
 HANG_S = 210
-"""Long enough for the leader to give up the host."""
+"""Longer than the jobs' time limits, and about as long as the leader waits before it gives up the host."""
 
 
 def _find_host_of(premises: Premises, service: str) -> Host:

@@ -318,8 +318,9 @@ class SandboxClient:
         cursor = FileCursor(offset_bytes)
         is_last_round = not follow or self._task["state"] in TERMINAL
         first_size_bytes = 0
+        read = self._read_while_running if follow else self.read
         while True:
-            answer = await self.read(path, cursor.offset_bytes, self.flow.piece_bytes)
+            answer = await read(path, cursor.offset_bytes, self.flow.piece_bytes)
             first_size_bytes = first_size_bytes or answer.size_bytes
             piece = cursor.advance(answer)
             if piece.skipped_bytes:
@@ -341,6 +342,19 @@ class SandboxClient:
                 await self._refresh()
                 is_last_round = self._task["state"] in TERMINAL
                 await self.client.sleep(0 if is_last_round else cursor.next_pause_s())
+
+    async def _read_while_running(self, path: str, offset_bytes: int, length_bytes: int) -> FileData:
+        """Like `read`, but a silent agent is awaited for the failover timeout while the leader says that the task runs.
+        An agent may restart under its tasks, and the leader soon gives up a host that is really gone."""
+        limit_s = self.client.failover_timeout_s
+        deadline_s = time.monotonic() + limit_s
+        while True:
+            try:
+                return await self.read(path, offset_bytes, length_bytes)
+            except Unavailable:
+                if self._task["state"] != TaskState.RUNNING or time.monotonic() >= deadline_s:
+                    raise
+            tell_once(f"no contact with the host of {self.task_id}; trying for {rounded_up(limit_s)}")
 
     def read_requests(self, path: str, begin_bytes: int, end_bytes: int) -> Iterator[ReadFile]:
         """Yield the requests for a range of a file, each of the size that suits the link by then."""

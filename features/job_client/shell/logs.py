@@ -111,6 +111,7 @@ class LogReader:
             for task in self._wanted(tasks):
                 if _key_of(task) not in seen:
                     seen.add(_key_of(task))
+                    self._silent.discard(task["agent_id"])  # a host with a new task is back
                     following.add(asyncio.create_task(follow_task(task, tail)))
             is_over = bool(target.part and tasks) and all(task["state"] in TERMINAL for task in tasks)
             if is_over and tasks[-1]["framework_id"] != job["framework_id"]:  # the rerun may have yet to start it

@@ -79,6 +79,20 @@ def test_logs_follows_tasks_that_start_later_and_finds_the_failed_attempts(share
     assert shared.ok("logs", "--failed", "--tail", "1", "retried") == "[try.1] b\n"
 
 
+def test_logs_follows_a_task_while_its_agent_is_away_for_longer_than_a_few_timeouts(cluster: Cluster) -> None:
+    cluster.batch("talks", shell=f"echo before; {gate(cluster.file('go'))}; echo after")
+    following = cluster.spawn_cli("logs", "-f", "--timeout", "1s", "talks.0")
+    until(lambda: "before" in following.output.read_text(), "the first line")
+
+    cluster.agent.kill()
+    until(lambda: "no contact with the host of t.0" in following.log.read_text(), "the follower waits")
+    cluster.agent.start()
+    cluster.file("go").touch()
+
+    ended = following.ended()
+    assert (ended.status, ended.out) == (0, "before\nafter\n")
+
+
 def test_jobs_have_true_states_and_a_name_that_means_several_ends_none(shared: Cluster) -> None:
     waits = shared.batch("twin", shell="true", constraints=["rack==none"])
     runs = shared.batch("twin", shell="trap 'echo heard' HUP; echo up; while :; do sleep 0.1; done", group="hears")

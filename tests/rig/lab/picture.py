@@ -62,8 +62,9 @@ def _draw_cpus(axes: Axes, diary: Diary) -> None:
     axes.step(minutes, totals, where="post", color="black", linewidth=1, label="all hosts, with the pool's")
     axes.set(ylabel="cpus", xmargin=0)
     for mark in diary.marks:
-        title = mark.name.replace("-", "\n")
-        axes.text(mark.at_s / 60, 1.02, title, ha="center", fontsize=8, transform=axes.get_xaxis_transform())
+        title = mark.name.replace("-", " ")
+        top = axes.get_xaxis_transform()
+        axes.text(mark.at_s / 60, 1.02, title, rotation=40, rotation_mode="anchor", fontsize=8, transform=top)
 
 
 def _draw_jobs(axes: Axes, diary: Diary) -> None:

@@ -405,6 +405,7 @@ def test_another_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
         engine_module.load()
 
 
+@pytest.mark.slow
 def test_the_stock_module_is_left_alone() -> None:
     """A program that uses pysyncobj itself gets a clock of ours."""
     code = (

@@ -74,6 +74,7 @@ def test_a_write_that_was_refused_and_applied_is_found(calm: Trial, monkeypatch:
         calm.judge()
 
 
+@pytest.mark.slow
 def test_a_stale_read_is_found(calm: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
     read = [asked for asked in calm.history.asked if asked.role is None and asked.outcome == "ok"][-1]
     monkeypatch.setattr(read, "read", dict.fromkeys(ROLES, 0))

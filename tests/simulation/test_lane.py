@@ -113,6 +113,7 @@ def test_a_call_is_not_repeated_after_a_power_cut_that_leaves_no_trace_of_its_wo
     assert world.lost() == [0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("on_lane", [True, False])
 @pytest.mark.parametrize("fate", ["dead host", "back in time", "back too late", "worker answers"])
 def test_calls_wait_for_an_unreachable_agent_for_a_limited_time(on_lane: bool, fate: str) -> None:
@@ -180,6 +181,7 @@ def test_consecutive_calls_keep_their_worker_when_a_lease_expires() -> None:
     assert list(world.workers) == ["calls-0"]
 
 
+@pytest.mark.slow
 def test_a_bad_link_loses_nothing() -> None:
     world = warm()
     world.loss = 0.3

@@ -594,6 +594,7 @@ def test_removed_frameworks_are_forgotten_but_no_lasting_host() -> None:
     assert (list(world.master.cluster.inactive_agents), world.master.cluster.removed) == ([agent_id], {})
 
 
+@pytest.mark.slow
 def test_a_lost_task_is_asked_for_until_the_agent_reports_it() -> None:
     """Its agent was unreachable, and comes back without it; it passes over the first answer, for it has asked again."""
     world = World()

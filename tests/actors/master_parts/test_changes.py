@@ -51,6 +51,7 @@ def test_a_large_batch_of_changes_is_followed_by_a_pause() -> None:
     assert len(world.take(GATEWAY, Changes)) == 1
 
 
+@pytest.mark.slow
 def test_nothing_is_noted_while_nobody_watches() -> None:
     world = World()
     world.run()

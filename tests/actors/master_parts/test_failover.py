@@ -299,6 +299,7 @@ def test_a_deadline_from_another_clock_leaves_a_bounded_time_to_return(ahead_ms:
     assert record_of(world, framework_id).removed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ahead_ms", [-100 * MINUTE_MS, -5 * MINUTE_MS, 5 * MINUTE_MS, 100 * MINUTE_MS])
 def test_a_deadline_keeps_to_the_remaining_time_where_the_leaders_clocks_were_compared(ahead_ms: int) -> None:
     world = World()
@@ -385,6 +386,7 @@ def test_without_any_tolerance_one_silent_agent_is_held() -> None:
     assert agent_states(world) == ["admitted"] * 2
 
 
+@pytest.mark.slow
 def test_a_new_leader_calls_agents_that_have_not_come_and_no_others() -> None:
     world = World()
     came, silent = world.agent("a0"), world.agent("a1")

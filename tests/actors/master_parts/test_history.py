@@ -84,6 +84,7 @@ def test_a_running_task_keeps_its_start() -> None:
 LONG = "Command exited with status 3" + " and said much" * 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("absence", ["a moment", "unreachable", "unreachable under another leader"])
 def test_how_a_task_ended_is_known_as_soon_as_its_agent_is_back_and_is_told_once(absence: str) -> None:
     """Its updates come after the registration; whoever asked in between saw an end without its reason."""
@@ -117,6 +118,7 @@ def test_how_a_task_ended_is_known_as_soon_as_its_agent_is_back_and_is_told_once
     assert told == [("STAGING", ""), ("RUNNING", ""), ("FAILED", LONG)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", [TaskState.RUNNING, TaskState.FAILED])
 @pytest.mark.parametrize("has_new_leader", [False, True])
 def test_updates_that_a_registration_left_out_do_not_hide_the_newest(state: TaskState, has_new_leader: bool) -> None:

@@ -303,6 +303,7 @@ def test_an_agent_with_many_tasks_is_lost_between_other_messages() -> None:
     assert world.one(AGENT, ShutdownAgent).end_tasks
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small")
 def test_each_task_of_an_agent_that_was_unreachable_is_told_once_though_it_is_lost_half_way() -> None:
     world, framework, agent_id = serving()

@@ -81,6 +81,7 @@ def test_two_hosts_that_announce_one_address_are_a_problem(
     assert [row["kind"] for row in problems(world)] == ["agent-address-shared"] * is_problem
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("launches", "cause"), [(True, "large packets are lost"), (False, "the agent kept running")])
 def test_a_link_that_keeps_breaking_is_a_problem_for_a_while(launches: bool, cause: str) -> None:
     world = World(PATIENT)

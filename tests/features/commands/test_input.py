@@ -117,6 +117,7 @@ def test_a_key_hit_by_accident_does_not_end_a_task_that_takes_no_input(
     assert source.batch.outcome == outcome
 
 
+@pytest.mark.slow
 def test_a_command_that_does_not_read_costs_little(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fake, "INPUT_ROOM_BYTES", 0)
     source = Source(numbered(1_000_000), repeatable=True)

@@ -51,6 +51,7 @@ def stop_replication(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(HistoryPort, "_on_pull", lambda *_: None)
 
 
+@pytest.mark.slow
 def test_every_reader_knows_a_job_that_has_left_the_registry() -> None:
     sim = team_cluster()
     good = run_to_end(sim, batch("good", "true"))
@@ -165,6 +166,7 @@ def test_the_invariant_finds_a_job_that_is_released_too_early(monkeypatch: pytes
         end_a_job_while_the_history_is_stuck(monkeypatch)
 
 
+@pytest.mark.slow
 def test_a_stuck_history_holds_up_new_jobs_of_a_team_at_its_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = team_cluster(masters=3, master={"max_registry_bytes_per_principal": 15_000})
     large = batch("large", "true", files=FILES)
@@ -195,6 +197,7 @@ def test_a_forgotten_job_is_told_from_one_that_never_was() -> None:
         assert "has forgotten" in type_command(sim, line).text
 
 
+@pytest.mark.slow
 def test_jobs_filters_by_owner_state_and_time_and_gives_runs_one_line() -> None:
     sim = team_cluster()
     run_to_end(sim, batch("early", "false"))

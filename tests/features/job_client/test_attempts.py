@@ -32,6 +32,7 @@ def report(sim: SimCluster, number: int) -> Any:
     return json.loads(type_command(sim, f"show --json {number}").text)["report"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("principal", ["ann", "abe"])
 def test_a_partial_rerun_is_the_same_in_the_history(principal: str) -> None:
     sim = failed_sweep()
@@ -73,6 +74,7 @@ def test_the_rerun_of_a_colleague_is_a_separate_job_and_says_so() -> None:
     assert [report(sim, number)["attempts"] for number in (0, 1)] == [[0], [1]]
 
 
+@pytest.mark.slow
 def test_the_owner_goes_on_after_the_rerun_of_an_operator() -> None:
     sim = failed_sweep()
     for principal in ("cluster", "ann", "ann", "abe"):
@@ -81,6 +83,7 @@ def test_the_owner_goes_on_after_the_rerun_of_an_operator() -> None:
     assert report(sim, 0)["attempts"] == report(sim, 3)["attempts"] == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 def test_a_skipped_rerun_changes_nothing() -> None:
     sim = failed_sweep()
     outcome(sim, submit(sim, "batch", batch("good", "true")))

@@ -12,6 +12,7 @@ from tests.features.history.old_cluster import team_cluster, type_command
 from tests.features.jobs.job_cluster import submit
 
 
+@pytest.mark.slow
 def test_a_copy_that_its_health_check_has_ended_has_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     read: set[str] = set()
 

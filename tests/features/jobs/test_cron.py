@@ -42,6 +42,7 @@ def outage(sim: SimCluster, lasts_s: float) -> None:
     sim.run(20)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("overlap", "expected"),
     [

@@ -82,6 +82,7 @@ def test_every_action_has_its_effect_and_its_audit_line(has_own_process: bool) -
     check_pages(sim, [page], within_s=5)
 
 
+@pytest.mark.slow
 @BOTH
 def test_an_action_on_what_does_not_exist_is_not_found(has_own_process: bool) -> None:
     sim = teams()

@@ -55,6 +55,7 @@ class Morning:
         return sorted(row["task_id"] for row in self.read(viewer, "tasks", **query)["rows"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["", "ann"], ids=["gateway", "own process"])
 def test_an_old_job_has_its_page_under_a_new_leader(key: str) -> None:
     morning = Morning(key, masters=3)
@@ -72,6 +73,7 @@ def test_an_old_job_has_its_page_under_a_new_leader(key: str) -> None:
     assert base64.b64decode(morning.read("ann", "file", task="sweep.0", path="stdout")["data"]) == b"loss 42"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["", "bob"], ids=["gateway", "own process"])
 def test_another_team_gets_nothing_of_an_old_job_that_its_owner_has_open(key: str) -> None:
     morning = Morning(key)

@@ -82,6 +82,7 @@ def look_at_everything(key: str) -> tuple[SimCluster, SimPage]:
     return sim, page
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["", "ann"], ids=["gateway", "own process"])
 def test_another_team_is_only_a_share_of_the_hosts(key: str) -> None:
     sim, page = look_at_everything(key)
@@ -96,6 +97,7 @@ def with_nameless_tasks(whole: Changes, *more: Any) -> Changes:
     return replace(client_changes.for_client(whole, *more), tasks=tasks)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "key", "invariant"),
     [

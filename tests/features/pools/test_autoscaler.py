@@ -95,6 +95,7 @@ def test_pools_fill_by_priority_and_gpus_are_not_rented_for_their_cpus() -> None
         assert [instance.pool.name for instance in sim.cloud.instances] == expected.split()
 
 
+@pytest.mark.slow
 def test_a_service_on_every_host_takes_room_and_keeps_no_host() -> None:
     sim = with_pool()
     submit(sim, "service", {"name": "logs", "command": ["sleep", "9999"], "cpus": 1, "every_host": True})
@@ -149,6 +150,7 @@ def test_copies_that_cannot_share_a_host_get_one_each_at_once(keys: dict[str, An
     assert len(sim.cloud.instances) == 3
 
 
+@pytest.mark.slow
 def test_tasks_between_two_passes_keep_a_host() -> None:
     sim = with_pool()
     for _ in range(8):
@@ -185,6 +187,7 @@ class Choosy(Framework):
             self.decline(offer)
 
 
+@pytest.mark.slow
 def test_a_job_that_turns_its_host_down_gets_no_other() -> None:
     sim = with_pool()
     choosy = sim.add_framework(Choosy)

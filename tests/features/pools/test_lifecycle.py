@@ -83,6 +83,7 @@ def believe_any_termination(life: Lifecycle, host: PoolHost) -> bool:
     return ("terminate", host.name) in life.answers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "bug", "violation"),
     [

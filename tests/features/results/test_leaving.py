@@ -210,6 +210,7 @@ def test_announced_losses_blame_neither_batch_nor_service(mark_gone: bool) -> No
     sim.until(lambda: load(sim) == [0, 2])
 
 
+@pytest.mark.slow
 def test_replaced_copies_of_lost_hosts_leave_the_endpoints() -> None:
     sim = cluster(4)
     sim.run(3)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import msgspec
+import pytest
 
 from mesos_actor.features.slurm.listing import TRIAL_QUERY, Place
 from mesos_actor.protocol.ids import Role
@@ -23,6 +24,7 @@ def minutes_to_start(sim: SimCluster, principal: str, nice: int = 0) -> int:
     return round((place.start_us - sim.world.now_us) / 60e6)
 
 
+@pytest.mark.slow
 def test_a_trial_takes_its_place_in_the_queue_and_leaves_no_trace() -> None:
     sim = slurm_cluster(lambda _: FOREVER)
     assert minutes_to_start(sim, "ann") == 0

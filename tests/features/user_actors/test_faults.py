@@ -42,6 +42,7 @@ MOMENTS_S = (0.0002, 0.003, 0.05)
 """Before the calls arrive, while they are committed, and after their answers."""
 
 
+@pytest.mark.slow
 def test_without_retry_a_lost_call_is_reported_and_not_repeated() -> None:
     unknown, done = [OutcomeUnknown] * 10, list(range(10))
 

@@ -84,6 +84,7 @@ def test_a_constructor_gets_its_value_again_after_a_lost_host_without_any_call(s
     assert keeper.ask(Keeper.check, b"").result() == [True, False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_values_arrive_through_lost_frames_and_a_crash(seed: int) -> None:
     chances = Chances(drop=0.03, double=0.03, delay=0.05, reorder=0.3, disk_death=0)

@@ -70,6 +70,7 @@ def scaled_over_all(scene: Scene, by: str = "ann") -> None:
     scene.sim.run(3 * MIN_AGE_S)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["ann", "bob"])
 @pytest.mark.parametrize("is_preemptible", [False, True])
 @pytest.mark.parametrize(

@@ -110,6 +110,7 @@ def test_no_more_is_kept_than_the_copy_has_had(limit_cpus: int) -> None:
     assert len(runs_of(sim, "t.")) == 7
 
 
+@pytest.mark.slow
 def test_a_copy_whose_quota_was_taken_while_its_host_was_lost_starts_when_that_quota_is_free() -> None:
     sim = hosts("cpus:2", "cpus:1")
     sim.faults.crash("agent-0", at_s=TROUBLE_S, restart_after_s=60, machine=True)
@@ -137,6 +138,7 @@ def test_an_update_to_a_smaller_size_can_be_taken_back(after_s: int, has_failove
     assert last.works_at(120) and last.amounts == runs_of(sim, "db")[0].amounts and runs_of(sim, "t.") == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("old", "new"), [({"cpus": 2}, {"cpus": 1}), ({"mem": 1_000}, {"mem": 200})], ids=str)
 def test_a_failed_update_to_a_smaller_size_finds_room_to_roll_back(old: dict[str, Any], new: dict[str, Any]) -> None:
     sim = hosts("cpus:2")

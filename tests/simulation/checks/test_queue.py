@@ -97,6 +97,7 @@ def test_past_use_counts(roles: tuple[str, str], half_life_ms: int, first: str) 
     assert queue.order(7) == f"used full {first}"
 
 
+@pytest.mark.slow
 def test_a_long_queue_that_is_overdue_takes_turns_with_fair_share() -> None:
     queue = Queue("cpus:1", master={"overdue_after_ms": 30_000})
     queue.job("full", 60)

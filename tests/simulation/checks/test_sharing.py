@@ -462,6 +462,7 @@ def test_a_planted_bug_is_found(
         scenario()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("scenario", "promise", "owner", "name", "bug"), AGAINST_PROMISES)
 def test_a_planted_bug_breaks_a_promise(
     monkeypatch: pytest.MonkeyPatch, scenario: Callable[[], None], promise: str, owner: object, name: str, bug: object

@@ -30,6 +30,7 @@ def problems(scene: Scene, asker: str = "ann") -> list[str]:
     return [row["kind"] for row in rows(scene.sim, "problems", asker)]
 
 
+@pytest.mark.slow
 def test_drivers_take_turns_with_their_workers() -> None:
     scene = Scene(2, 2)
     jobs = [driver(scene, run_s=10) for _ in range(3)]
@@ -90,6 +91,7 @@ def test_a_retry_has_new_workers() -> None:
     assert scene.launches == {"driver": 2, "workers": 4}
 
 
+@pytest.mark.slow
 def test_a_failover_keeps_the_running_workers_and_the_waiting_driver() -> None:
     scene = Scene(2, 2, masters=3)
     driver(scene, run_s=15)

@@ -42,6 +42,7 @@ def test_a_bad_day_of_commands_ends_well(seed: int) -> None:
     jobs_day(seed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds_with(REGRESSIONS_OF_CHORES))
 def test_a_bad_day_of_everything_ends_well(seed: int) -> None:
     chores_day(seed)

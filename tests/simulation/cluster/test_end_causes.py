@@ -40,6 +40,7 @@ def first_end(run: Run, crashing_hosts: Sequence[str], lost_message: int) -> Sta
     return framework.first_end
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("run", "crashing_hosts", "cause"),
     [

@@ -112,6 +112,7 @@ def test_a_new_leader_does_not_shorten_a_watched_list() -> None:
     sim.until(lambda: EndpointList().updated(rows(sim)) == known)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fails_over", [False, True])
 def test_a_leader_that_loses_all_agents_at_once_does_not_shorten_the_list(fails_over: bool) -> None:
     sim = serving(masters=3)

@@ -68,6 +68,7 @@ def test_the_default_replaces_only_a_role_that_would_be_refused(roles: str, usua
         assert access.owned_by(Principal("ann"), FrameworkInfo("mesos", capabilities=capabilities)).roles == (role,)
 
 
+@pytest.mark.slow
 def test_jobs_and_secrets_get_the_default_role_and_keep_it_when_the_default_changes(team: SimCluster) -> None:
     data_of(ask(team, PutSecret(ID, SHARED, TOKEN)))
     held = submit(team, "batch", {"name": "b", "task": [TASK], "start_at": team.world.now_us // 10**6 + 20})

@@ -26,6 +26,7 @@ POD = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(daily=1, total=3))
 def test_after_faults_exactly_the_wanted_groups_run_and_are_ready(seed: int) -> None:
     rng = random.Random(seed)

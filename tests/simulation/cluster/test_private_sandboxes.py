@@ -44,6 +44,7 @@ def answers(principal: str, after_the_end: bool, is_removed: bool = False) -> li
     return kinds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after_the_end", [False, True])
 def test_only_the_owner_and_operators_read(after_the_end: bool) -> None:
     assert (

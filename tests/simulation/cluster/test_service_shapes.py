@@ -75,6 +75,7 @@ def test_an_update_of_every_host_keeps_the_copies_until_it_has_succeeded(change:
     assert fewest(sim, 60) == sum(expected) and load(sim) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["back", "gone", "restarted"])
 def test_a_copy_that_is_cut_off_is_replaced_only_when_it_is_known_to_have_ended(ending: str) -> None:
     sim = cluster(2)
@@ -126,6 +127,7 @@ def test_no_copy_runs_twice_through_partitions_and_overtaken_updates(seed: int) 
     unrest(seed)
 
 
+@pytest.mark.slow
 def test_the_judge_finds_a_service_that_replaces_what_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state, "replace", lambda status, **_: status)
 

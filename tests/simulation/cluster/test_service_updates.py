@@ -72,6 +72,7 @@ def test_an_update_ends_well_or_is_undone_although_leaders_change(is_good: bool,
     sim.check()
 
 
+@pytest.mark.slow
 def test_a_sidecar_that_never_passes_its_check_fails_the_update() -> None:
     sim, job = hosted(web(), well_s=0)
 
@@ -96,6 +97,7 @@ def test_a_file_without_instances_keeps_the_number_and_a_plan_changes_nothing() 
     assert instruct(sim, job, "apply", spec=web(mem=65))["instances"] == 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "update", "text"),
     [

@@ -146,6 +146,7 @@ def ended_tasks(sim: SimCluster, limit: str, principal: str, role: str) -> int:
     return sum(run.stream.terminal and run.role == role for run in sim.agents[0].actor.workload.runs())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", ["tasks.MAX_TASK_BYTES", "update_streams.MAX_TOTAL_BYTES"])
 def test_an_agent_keeps_a_bounded_amount_of_unacknowledged_data(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     kind = limit.partition(".")[2]

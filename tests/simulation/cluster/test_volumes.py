@@ -205,6 +205,7 @@ def test_a_volume_is_not_used_while_its_last_user_is_being_killed() -> None:
     assert reuse_a_volume_at_once().states("new") == [TaskState.DROPPED]
 
 
+@pytest.mark.slow
 def test_a_task_that_overfills_its_volume_is_killed() -> None:
     sim = start(agent={"isolation": "cgroups"})
     db = scripted(sim, "db", RESERVE, CREATE, sleeper("t", CREATE.result))
@@ -411,6 +412,7 @@ def power_off_a_copy() -> tuple[SimCluster, int]:
     return sim, at
 
 
+@pytest.mark.slow
 def test_a_copy_waits_for_the_agent_of_its_volume_and_returns_to_it() -> None:
     sim, at = power_off_a_copy()
     assert sorted(layout(sim)) == [(0, []), (0, ["db.data.0"]), (1, ["db.data.1"])]
@@ -420,6 +422,7 @@ def test_a_copy_waits_for_the_agent_of_its_volume_and_returns_to_it() -> None:
     assert sorted(layout(sim)) == [(0, []), (1, ["db.data.0"]), (1, ["db.data.1"])]
 
 
+@pytest.mark.slow
 def test_a_copy_starts_anew_when_its_agent_is_marked_gone() -> None:
     sim, at = power_off_a_copy()
     (agent_id,), sim.agents[at].host.gone = sim.leader.cluster.inactive_agents, True
@@ -429,6 +432,7 @@ def test_a_copy_starts_anew_when_its_agent_is_marked_gone() -> None:
     assert sorted(layout(sim)) == [(0, ["db.data.0"]), (1, ["db.data.0"]), (1, ["db.data.1"])]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader_knows", [True, False])
 def test_a_new_service_waits_for_the_volume_of_an_unreachable_agent_however_long(
     leader_knows: bool, monkeypatch: pytest.MonkeyPatch
@@ -464,6 +468,7 @@ def test_a_copy_keeps_its_home_while_its_role_is_hidden_from_the_service() -> No
     assert (service.framework.volumes.homes, service.framework.volumes.may_create) == (homes, set())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("isolation", ["process", "cgroups"])
 def test_volumes_are_resized_by_an_update_outlive_their_service_and_are_adopted_by_the_next(isolation: str) -> None:
     sim = start(2, agent={"isolation": isolation})
@@ -481,6 +486,7 @@ def test_volumes_are_resized_by_an_update_outlive_their_service_and_are_adopted_
     assert plans.after(plans.destruction(total(sim).volumes().entries[0]), total(sim)) == AGENT
 
 
+@pytest.mark.slow
 def test_data_that_outgrew_the_definition_fails_an_update_but_not_a_start() -> None:
     sim = start(2, agent={"isolation": "cgroups"})
     service = serve(sim)
@@ -586,6 +592,7 @@ TWO_VOLUMES = [{"name": "data", "size": 100}, {"name": "log", "size": 50}]
 TWO_EACH = [(1, [f"db.data.{index}", f"db.log.{index}"]) for index in range(2)]
 
 
+@pytest.mark.slow
 def test_an_update_adds_a_volume_beside_the_first_and_a_rollback_keeps_it() -> None:
     sim = start(2)
     service = serve(sim)

@@ -98,6 +98,7 @@ def tables() -> Iterator[tuple[type, dict[str, Any]]]:
             yield ScaleTable, step.file.get("scale", {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("schema", NO_EFFECT, ids=lambda schema: schema.__name__)
 def test_each_key_is_drawn_or_has_no_effect_on_scheduling(schema: type[msgspec.Struct]) -> None:
     keys = {key for kind, table in tables() if kind is schema for key in table}

@@ -87,6 +87,7 @@ def test_an_unknown_master_is_refused(to: int) -> None:
         sim.play([Transfer(0, to)])
 
 
+@pytest.mark.slow
 def test_only_runs_with_several_masters_have_situations() -> None:
     trials = [draw_trial(seed)[0] for seed in range(200)]
     seesawing = [trial for trial in trials if any(isinstance(s, Transfer) and s.to is not None for s in trial.work)]

@@ -255,6 +255,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("day", [good_day, full_day, sweep_day, rented_day])
 def test_a_true_record_keeps_every_promise(day: Callable[[], Record]) -> None:
     assert day().processes
@@ -316,6 +317,7 @@ def test_only_the_return_from_one_long_outage_excuses_a_kill_on_an_ephemeral_hos
     assert (Promise.KILLS_HAVE_CAUSES not in {breach.promise for breach in breaches}) == is_excused
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "is_excused"), [("db", False), ("down", True)])
 def test_only_a_service_that_is_down_excuses_the_preemptor_that_names_it(name: str, is_excused: bool) -> None:
     sim = hosts("cpus:2")
@@ -328,6 +330,7 @@ def test_only_a_service_that_is_down_excuses_the_preemptor_that_names_it(name: s
     assert (Promise.PREEMPTION_PAYS not in {breach.promise for breach in breaches}) == is_excused
 
 
+@pytest.mark.slow
 def test_the_ledger_says_who_ended_each_process() -> None:
     sim = hosts("cpus:1")
     sim.play([batch(0, "job", 30, retries=1), workload.CrashTask(40 * SECOND_US, "job")])
@@ -347,6 +350,7 @@ def test_the_ledger_says_who_ended_each_process() -> None:
 # -- the judge's independence, and its page
 
 
+@pytest.mark.slow
 def test_the_judge_imports_nothing_of_the_scheduler_or_the_simulator() -> None:
     paths = sorted((ROOT / "simulation/judge").glob("*.py"))
     imports = [node for path in paths for node in ast.walk(ast.parse(path.read_text()))]

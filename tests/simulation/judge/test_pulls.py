@@ -34,6 +34,7 @@ def test_a_gang_and_its_time_limit_wait_for_a_pull(image: str) -> None:
     assert len(sim.read_record().image_waits) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
 @pytest.mark.parametrize(("image", "arrives"), [("sim-pull:90", True), ("sim-pull:20-away-90", False)])
 def test_an_update_waits_only_for_a_pull_that_advances(order: str, image: str, arrives: bool) -> None:

@@ -309,6 +309,7 @@ def test_no_fault_is_called_needed_untried(pytester: pytest.Pytester, fixture: s
     pytester.runpytest().stdout.fnmatch_lines([verdict])
 
 
+@pytest.mark.slow
 def test_the_report_shows_no_update_that_the_driver_has_dropped(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

@@ -98,6 +98,7 @@ def forgetful(patch: pytest.MonkeyPatch) -> Trial:
     return replay.trial
 
 
+@pytest.mark.slow
 def test_a_failure_is_written_down_and_told(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     trial = forgetful(monkeypatch)
     broken = play(trial).broken
@@ -289,6 +290,7 @@ def test_random_runs_have_jobs_checks_and_drains_and_find_an_ignored_cordon(monk
     assert next(filter(None, (play_seed(seed).broken for seed in draining))).what == "cordons-are-respected"
 
 
+@pytest.mark.slow
 def test_the_calls_of_registry_users_do_not_grow_with_the_length_of_a_run() -> None:
     trials = [draw_trial(seed)[0] for seed in range(400)]
 

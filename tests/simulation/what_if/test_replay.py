@@ -36,6 +36,7 @@ def test_a_preempted_job_runs_again_and_is_counted() -> None:
     assert workload.oddities["killed"].count == 1
 
 
+@pytest.mark.slow
 def test_the_history_gives_back_gangs_arrays_limits_and_priorities() -> None:
     jobs = [job(0, 30, ranks=2, limit_s=50, priority=3, role="lab"), job(10, 5, 6, 7)]
     replay = Replay(workload_of(*jobs), {"history_max_age_ms": 10**9})

@@ -21,5 +21,6 @@ def test_a_large_message_takes_its_time(bytes_per_s: int, took_s: int) -> None:
     assert (sim.world.now_us - began_us) / 1e6 == pytest.approx(took_s, abs=0.1)
 
 
+@pytest.mark.slow
 def test_narrow_links_are_drawn() -> None:
     assert {draw_trial(seed)[0].shape.link_bytes_per_s for seed in range(200)} == {0, *NARROW_BYTES_PER_S}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.features.gateway.mirroring.mirror import (
     Event,
@@ -64,6 +66,7 @@ def test_a_task_that_was_never_seen_alive_is_told_from_its_launch() -> None:
     assert not mirror.state.tasks
 
 
+@pytest.mark.slow
 def test_an_agent_that_goes_out_of_reach_takes_its_tasks_along_and_back() -> None:
     world, mirror = World(), Mirror()
     framework, agent_id = world.run()
@@ -78,6 +81,7 @@ def test_an_agent_that_goes_out_of_reach_takes_its_tasks_along_and_back() -> Non
     assert mirror.state.agents[agent_id].row.state == "unreachable"
 
 
+@pytest.mark.slow
 def test_what_a_returning_agent_runs_is_told_before_the_agent() -> None:
     world, mirror = World(), Mirror()
     agent_id = world.agent()

@@ -126,6 +126,7 @@ def test_a_new_max_running_holds_once_the_queues_have_ended(old: int, new: int) 
     assert any(task.queued for task in bench.sent()[sent:])
 
 
+@pytest.mark.slow
 def test_tolerated_failures_drop_no_queue() -> None:
     bench = Bench(array(100, max_failures=10, max_running=3), failing=tuple(range(9, 100, 10)))
 

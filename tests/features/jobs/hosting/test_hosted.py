@@ -274,6 +274,7 @@ def test_a_batch_of_100_000_instances_keeps_another_principal_waiting_for_one_ta
     assert 0 < len(sim.leader.cluster.frameworks[large].tasks) < 1_000
 
 
+@pytest.mark.slow
 def test_a_new_leader_starts_a_few_scheduler_processes_at_a_time() -> None:
     sim = cluster(agents=1, masters=3)
     for number in range(8):

@@ -20,6 +20,7 @@ def standing(sim: SimCluster, job: FrameworkId) -> tuple[int, list[str]]:
     return row.get("restarts", 0), [problem["kind"] for problem in rows(sim, "problems")]
 
 
+@pytest.mark.slow
 def test_the_third_crash_is_a_problem_across_leaders_until_the_service_is_corrected() -> None:
     sim = cluster(agents=1)
     job = submit(sim, "service", LEAKY)

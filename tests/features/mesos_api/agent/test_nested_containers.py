@@ -208,6 +208,7 @@ def test_a_signal_to_a_task_ends_its_attachments_and_answers_its_waiters() -> No
     assert (json.loads(wait.body)["wait_container"], scene.owner.statuses[-1].signal) == ({"exit_status": 1}, 1)
 
 
+@pytest.mark.slow
 def test_an_executor_with_its_token_manages_nested_containers_in_its_own_container_only() -> None:
     scene = Scene(on_executor("u", "t"), on_executor("v", "other"))
 

@@ -6,6 +6,8 @@ import json
 import re
 from typing import Any
 
+import pytest
+
 from mesos_actor.protocol.task_state import TaskState
 from tests.features.gateway.gateway_cluster import Cluster
 from tests.features.mesos_api.mesos_client import Client
@@ -15,6 +17,7 @@ def snapshot(cluster: Cluster) -> Any:
     return cluster.ask("/metrics/snapshot?timeout=5secs").json
 
 
+@pytest.mark.slow
 def test_gauges_follow_and_counters_stay() -> None:
     cluster = Cluster()
     framework, agent_id = cluster.world.run()

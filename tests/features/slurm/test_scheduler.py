@@ -51,6 +51,22 @@ def test_waiting_tasks_are_cancelled_and_the_rest_run() -> None:
     assert (outcome(sim, job), ran) == ("cancelled: 7 of its instances", [4, 9])
 
 
+@pytest.mark.parametrize("nodes", [1, 2])
+@pytest.mark.parametrize(("limit", "cancelled"), [(1, [2]), (1, [2, 3]), (1, [1, 3]), (2, [3]), (2, [4, 6])], ids=str)
+def test_an_array_keeps_its_limit_whichever_tasks_are_cancelled(nodes: int, limit: int, cancelled: list[int]) -> None:
+    sim = slurm_cluster(lambda _: Run(duration_us=4_000_000), agents=3)
+    job = sbatch(sim, f"-a 1-6%{limit} -N {nodes}")
+    instruct(sim, job, "cancel", array=",".join(map(str, cancelled)))
+    sim.run(1)
+    assert sum(entry.state == "RUNNING" for entry in entries(sim)) == limit
+
+    outcome(sim, job)
+    assert Counter(entry.state for entry in entries(sim)) == {
+        "CANCELLED": len(cancelled),
+        "COMPLETED": 6 - len(cancelled),
+    }
+
+
 def test_a_dependency_that_cannot_be_met_keeps_the_job_and_its_dependents_waiting() -> None:
     sim = slurm_cluster(lambda job: Run(exit_status=int(job.request.name == "bad"), duration_us=1_000_000))
     bad = sbatch(sim, "-J bad")

@@ -6,7 +6,9 @@
 - A reading that lacks some tasks is a lower bound: it can add copies, but remove none.
 - A time without complete readings counts as if all copies had been needed. So a restart needs no stored window.
 - A service that has filled all room could never be updated. It has one copy fewer than fit, until the update is over.
-  It gives up one more whenever a successor is preempted, since it then holds more than its share.
+- A service whose successor is preempted holds more than its share, and gives up a copy.
+  At its minimum the service cannot do that, so its next successor does not yield (desired.py: `firm_tasks`).
+- Room for an update is made even if the reading has failed, since the update may be what mends the metric.
 """
 
 from __future__ import annotations
@@ -78,12 +80,12 @@ class Autoscaler:
         """Scale the service if the reading calls for it."""
         self.awaited = ""
         self.error = reading.error
+        self._make_room_for_update(table, now_us)
         if reading.value_milli is None:
             return
 
         self._value_milli = reading.value_milli
         self._read_us = now_us
-        self._make_room_for_update(table, now_us)
 
         present = self._state.spec.instances
         needed = table.bounded(math.ceil(reading.value_milli / self._per_copy_milli(table)))
@@ -107,7 +109,7 @@ class Autoscaler:
             self._ceiling = None
             self._empty_at_ceiling = 0
             return
-        if state.surplus:  # their room is not free yet
+        if any(state.copies[index].ending for index in state.surplus):  # their room is not free yet
             return
 
         empty_count = len(state.empty_slots(now_us))
@@ -124,9 +126,13 @@ class Autoscaler:
         self._empty_at_ceiling = len(state.empty_slots(now_us))
 
     def _is_starved(self, now_us: int) -> bool:
-        state = self._state
-        is_replacing = any(copy.successor and copy.successor.task_id for copy in state.watched())
-        return 0 < state.trial.since_us < now_us - STARVED_US and not (is_replacing or state.trial.failures)
+        trial = self._state.trial
+        successors = [copy.successor for copy in self._state.watched() if copy.successor is not None]
+        if any(successor.task_id for successor in successors):
+            return False
+        if trial.is_rollback:  # it has no deadline, and goes on after any number of failures
+            return any(successor.since_us < now_us - STARVED_US for successor in successors)
+        return 0 < trial.since_us < now_us - STARVED_US and not trial.failures
 
     def _per_copy_milli(self, table: ScaleTable) -> int:
         return max(1, table.per_copy_milli(self._state.spec.resources("service").millicpus()))

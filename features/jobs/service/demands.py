@@ -113,7 +113,8 @@ class ServiceDemands:
 
     def _is_replacement(self, copy: Copy) -> bool:
         # Until the service has become smaller, it would only lose the room again before the next successor is healthy.
-        if copy.successor is not None and copy.successor.was_preempted and self._state.are_further_copies_spare:
+        was_preempted = copy.successor is not None and copy.successor.was_preempted
+        if was_preempted and self._state.can_give_up_copy and self._state.are_further_copies_spare:
             return False
         if not copy.task_id:
             return copy.index in self._owners

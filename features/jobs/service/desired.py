@@ -235,6 +235,27 @@ class DesiredService(ServiceCopies):
         """Have this valid number of copies."""
         self._change_service(replace(self.spec, instances=instances))
 
+    @property
+    def can_give_up_copy(self) -> bool:
+        """Whether the service scales by itself, and may have one copy fewer to make room for its update."""
+        return self.spec.scale is not None and self.spec.instances > max(1, self.spec.scale.min)
+
+    def firm_tasks(self) -> int:
+        """How many of the service's tasks never yield for fair share.
+
+        A service at its minimum can be updated only by exceeding that minimum. So once a successor was preempted, the
+        successors are as safe as those of a service with a fixed number of copies.
+        """
+        if self.can_give_up_copy or not self.behind:
+            return self.spec.firm_copies
+
+        successors = [copy.successor for copy in self.watched() if copy.successor is not None]
+        if not any(successor.was_preempted for successor in successors):
+            return self.spec.firm_copies
+
+        extra = len(self.surplus) + sum(not successor.is_alone for successor in successors)
+        return max(self.spec.firm_copies, self.spec.instances + extra)
+
     def preempted_successors(self) -> list[Successor]:
         """The successors that wait because the one before them was preempted."""
         successors = (copy.successor for copy in self.watched() if copy.successor is not None)

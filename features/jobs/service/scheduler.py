@@ -133,7 +133,7 @@ class Service(Framework):
         if spec.every_host:
             labels[EVERY_HOST] = "true"
         elif spec.scale is not None:  # so many copies never yield for fair share
-            labels[PREEMPTIBLE_LABEL] = str(spec.firm_copies)
+            labels[PREEMPTIBLE_LABEL] = str(self.state.firm_tasks())
         return labels
 
     def on_start(self) -> None:

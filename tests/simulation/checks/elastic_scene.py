@@ -27,6 +27,8 @@ class Scene:
         master = {"preemption_min_age_ms": MIN_AGE_S * 1_000, **settings}
         self.sim = cluster(agents=0, runs=self._run, masters=masters, master=master)
         self.launches: Counter[str] = Counter()
+        #: The programs that fail at once, from now on.
+        self.broken: set[str] = set()
         for count in cpus:
             self.sim.add_agent(f"cpus:{count};mem:4096;ports:[1000-1099]").gauge = 99
         self.sim.run(2)
@@ -34,6 +36,8 @@ class Scene:
     def _run(self, launch: LaunchContainer) -> Run:
         name, seconds, status = launch.command.argv
         self.launches[name] += 1
+        if name in self.broken:
+            return Run(exit_status=1)
         return Run(duration_us=int(seconds) * 1_000_000, exit_status=int(status), ignores_term=True)
 
     def job(self, name: str, instances: int = 1, by: str = "", **keys: Any) -> FrameworkId:

@@ -288,6 +288,69 @@ def test_a_preempted_replacement_costs_one_copy_beside_a_batch_that_keeps_its_ro
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_rollback", [False, True])
+@pytest.mark.parametrize(("cpus", "copies", "parallel"), [(6, 4, 1), (6, 4, 2), (6, 3, 1)])
+def test_a_rollout_ends_although_the_service_has_no_copy_to_give_up(
+    cpus: int, copies: int, parallel: int, is_rollback: bool
+) -> None:
+    """The service's share has no room for a replacement, and the other service would never end."""
+    scene = Scene(cpus)
+    spec = scaling(copies) | {"update": {"healthy_after": "20s", "parallel": parallel, "max_failures": 1}}
+    spec["scale"]["max"] = copies
+    service = submit(scene.sim, "service", spec)
+    scene.sim.run(25)
+
+    instruct(scene.sim, service, "apply", spec=spec | {"command": task("new")["command"]})
+    if is_rollback:  # the first new copies become healthy, and the next one fails
+        scene.sim.run(10)
+        scene.broken.add("new")
+        scene.sim.run(16)
+    submit(scene.sim, "service", task("bob", scale={"max": 9, "shell": "count", "interval": 1}), "bob")
+
+    assert scene.running(220) == {"web": copies, "bob": cpus - copies}
+    update = instruct(scene.sim, service)["update"]
+    assert update["done"]
+    assert bool(update["failure"]) == is_rollback
+    assert scene.launches["web"] + scene.launches["new"] <= 3 * copies, "a replacement is preempted at most once"
+
+
+@pytest.mark.slow
+def test_a_preempted_replacement_does_not_wait_for_the_metric() -> None:
+    scene = Scene(6)
+    service = submit(scene.sim, "service", scaling(1))
+    scene.sim.run(MIN_AGE_S)
+    update = {"healthy_after": "30s"}
+    instruct(scene.sim, service, "apply", spec={**scaling(1), "env": {"VERSION": "2"}, "update": update})
+    scene.sim.run(25)
+    scene.sim.agents[0].gauge = None
+    scene.job("bob", 6, preemptible=True)
+
+    assert scene.running(150)["web"] >= 2
+    assert instruct(scene.sim, service)["update"]["done"]
+
+
+@pytest.mark.slow
+def test_a_rollback_ends_although_spare_copies_have_filled_its_room() -> None:
+    scene = Scene(6, masters=3)
+    spec = scaling(1) | {"update": {"healthy_after": "20s", "max_failures": 1}}
+    service = submit(scene.sim, "service", spec)
+    scene.sim.run(25)
+    instruct(scene.sim, service, "apply", spec=spec | {"command": task("new")["command"]})
+    scene.sim.run(25)
+
+    # The rollback backs off, while a new leader lets the service grow again.
+    scene.broken = {"new", "web"}
+    scene.sim.run(40)
+    scene.broken = set()
+    scene.crash_leader()
+
+    assert scene.running(150) == {"web": 6}
+    update = instruct(scene.sim, service)["update"]
+    assert update["failure"]
+    assert update["done"]
+
+
+@pytest.mark.slow
 def test_a_service_yields_beside_a_planned_start() -> None:
     scene = Scene(9)
     scene.job("first", by="cid", cpus=3, run_s=30, time_limit=31)

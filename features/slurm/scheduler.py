@@ -91,8 +91,8 @@ class SlurmState(BatchState):
         return MAX_QUEUED_INDEXES
 
     def _settle_group(self, group: Group) -> None:
-        """The throttle of an array on several nodes is made of chains of groups. A task that is cancelled while it waits
-        keeps its place in its chain, or the task behind it would start beside the one before it."""
+        """The throttle of an array on several nodes is made of chains of groups. A task that is cancelled while it
+        waits keeps its place in its chain, or the task behind it would start beside the one before it."""
         if not group.open_dependencies:
             super()._settle_group(group)
 

@@ -66,6 +66,7 @@ class Autoscaler:
         self._ceiling: int | None = None
         #: The empty slots that the ceiling has left. It comes down again only if more become empty.
         self._empty_at_ceiling = 0
+        self._stalled_since_us: int | None = None
         self._complete_us: int | None = None
         #: Fewer copies with each entry, so the first is the window's maximum.
         self._needs: deque[_Need] = deque()
@@ -105,7 +106,12 @@ class Autoscaler:
 
     def _make_room_for_update(self, table: ScaleTable, now_us: int) -> None:
         state = self._state
-        if not state.behind or state.trial.stopped:
+        if not self._is_update_stalled():
+            self._stalled_since_us = None
+        elif self._stalled_since_us is None:
+            self._stalled_since_us = now_us
+
+        if not self._is_update_running():
             self._ceiling = None
             self._empty_at_ceiling = 0
             return
@@ -114,25 +120,42 @@ class Autoscaler:
 
         empty_count = len(state.empty_slots(now_us))
         preempted = state.preempted_successors()
-        lacks_room = empty_count > self._empty_at_ceiling and self._is_starved(now_us)
+        is_starved = self._stalled_since_us is not None and now_us - self._stalled_since_us >= STARVED_US
+        lacks_room = is_starved and empty_count > self._empty_at_ceiling
         if not (lacks_room or preempted):
             return
 
         placed = state.spec.instances - empty_count - sum(successor.is_alone for successor in preempted)
-        self._ceiling = table.bounded(max(1, placed - 1))
+        given_up = max(1, self._count_waiting_canaries()) if state.behind else 0
+        self._ceiling = table.bounded(max(state.fewest_for_update, placed - given_up))
         if self._ceiling < state.spec.instances:
             state.set_instances(self._ceiling)
             state.forget_preemptions()
         self._empty_at_ceiling = len(state.empty_slots(now_us))
 
-    def _is_starved(self, now_us: int) -> bool:
-        trial = self._state.trial
-        successors = [copy.successor for copy in self._state.watched() if copy.successor is not None]
-        if any(successor.task_id for successor in successors):
+    def _is_update_running(self) -> bool:
+        """An update lasts until all wanted copies are healthy, so wanting more than fit would make a good one fail."""
+        state = self._state
+        awaits_last_copies = state.is_updating and state.former is not None
+        return (bool(state.behind) or awaits_last_copies) and not state.trial.stopped
+
+    def _is_update_stalled(self) -> bool:
+        """Whether an update should be launching a task, and is not."""
+        state = self._state
+        trial = state.trial
+        if not self._is_update_running():
+            return False
+        if any(successor.task_id for successor in state.successors()) and not self._count_waiting_canaries():
             return False
         if trial.is_rollback:  # it has no deadline, and goes on after any number of failures
-            return any(successor.since_us < now_us - STARVED_US for successor in successors)
-        return 0 < trial.since_us < now_us - STARVED_US and not trial.failures
+            return not trial.is_paused
+        return trial.since_us > 0 and not trial.failures
+
+    def _count_waiting_canaries(self) -> int:
+        """Canaries hold their rooms until they are promoted, so they cannot use one room in turn."""
+        if not self._state.trial.needs_promotion:
+            return 0
+        return sum(not (successor.task_id or successor.is_alone) for successor in self._state.successors())
 
     def _per_copy_milli(self, table: ScaleTable) -> int:
         return max(1, table.per_copy_milli(self._state.spec.resources("service").millicpus()))

@@ -118,8 +118,7 @@ class ServiceDemands:
             return False
         if not copy.task_id:
             return copy.index in self._owners
-        # A rollback never gives up, and its failing successors must not take others' room again and again.
-        return self._state.trial.failures < self._state.spec.update.max_failures or copy.successor is None
+        return copy.successor is None or self._state.now_us >= self._state.successors_queue_until_us()
 
     def _demands_of(
         self, version: Version, copies: list[Copy], *, is_replacement: bool

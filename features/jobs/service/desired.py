@@ -236,9 +236,17 @@ class DesiredService(ServiceCopies):
         self._change_service(replace(self.spec, instances=instances))
 
     @property
+    def fewest_for_update(self) -> int:
+        """The number of copies down to which a service that scales by itself makes room for its update."""
+        spec = self.spec
+        if self.replaces_first():
+            return max(1, spec.firm_copies)
+        return max(spec.firm_copies, (spec.min_instances or 0) + 1)  # or no copy could be stopped
+
+    @property
     def can_give_up_copy(self) -> bool:
         """Whether the service scales by itself, and may have one copy fewer to make room for its update."""
-        return self.spec.scale is not None and self.spec.instances > max(1, self.spec.scale.min)
+        return self.spec.scale is not None and self.spec.instances > self.fewest_for_update
 
     def firm_tasks(self) -> int:
         """How many of the service's tasks never yield for fair share.
@@ -249,17 +257,20 @@ class DesiredService(ServiceCopies):
         if self.can_give_up_copy or not self.behind:
             return self.spec.firm_copies
 
-        successors = [copy.successor for copy in self.watched() if copy.successor is not None]
+        successors = self.successors()
         if not any(successor.was_preempted for successor in successors):
             return self.spec.firm_copies
 
         extra = len(self.surplus) + sum(not successor.is_alone for successor in successors)
         return max(self.spec.firm_copies, self.spec.instances + extra)
 
+    def successors(self) -> list[Successor]:
+        """The successors of all slots, launched or not."""
+        return [copy.successor for copy in self.watched() if copy.successor is not None]
+
     def preempted_successors(self) -> list[Successor]:
         """The successors that wait because the one before them was preempted."""
-        successors = (copy.successor for copy in self.watched() if copy.successor is not None)
-        return [successor for successor in successors if successor.was_preempted and not successor.task_id]
+        return [successor for successor in self.successors() if successor.was_preempted and not successor.task_id]
 
     def forget_preemptions(self) -> None:
         """Let those successors go before the queue again, because the service has given up a copy for them."""

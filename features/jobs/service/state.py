@@ -26,6 +26,7 @@ from ....protocol.task_state import Source, TaskState, is_terminal
 from ..specs.services import ServiceSpec
 from .copies import Copy, Kills, Successor, Trial, holder_of, is_over, is_own_fault, is_ready, is_refused
 from .desired import FAILED, GOOD, DesiredService
+from .refusals import PAUSE_US
 from .version import MAIN, Version
 
 FETCH_STEP_US = 10_000_000
@@ -399,9 +400,19 @@ class ServiceState(DesiredService):
                 copy.not_before_us = 0
                 self._persist(copy)
 
+    def successors_queue_until_us(self) -> int:
+        """Until when successors wait their turn like added copies; 0 if they go before the queue.
+
+        A rollback never gives up, and its failing successors must not take others' room at every attempt. But the
+        cause may pass, and then the rollback must not wait for ever beside preemptible work.
+        """
+        if self.trial.failures < self.spec.update.max_failures:
+            return 0
+        return self.trial.not_before_us + PAUSE_US
+
     def next_wake_us(self, now_us: int) -> int:
         """The next deadline: a back-off ends, a copy becomes healthy, or the update times out. 0 if there is none."""
-        times = [self.trial.not_before_us]
+        times = [self.trial.not_before_us, self.successors_queue_until_us()]
         if self.is_updating and self.trial.since_us and not self.trial.stopped:
             times.append(self._deadline_us(self._unhealthy(now_us)))
             times.extend(since_us + RELAPSE_US for since_us in self.relapsed.values())

@@ -330,9 +330,10 @@ def test_a_preempted_replacement_does_not_wait_for_the_metric() -> None:
 
 
 @pytest.mark.slow
-def test_a_rollback_ends_although_spare_copies_have_filled_its_room() -> None:
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_a_rollback_ends_although_spare_copies_have_filled_its_room(order: str) -> None:
     scene = Scene(6, masters=3)
-    spec = scaling(1) | {"update": {"healthy_after": "20s", "max_failures": 1}}
+    spec = scaling(1) | {"update": {"healthy_after": "20s", "max_failures": 1, "order": order}}
     service = submit(scene.sim, "service", spec)
     scene.sim.run(25)
     instruct(scene.sim, service, "apply", spec=spec | {"command": task("new")["command"]})
@@ -348,6 +349,58 @@ def test_a_rollback_ends_although_spare_copies_have_filled_its_room() -> None:
     update = instruct(scene.sim, service)["update"]
     assert update["failure"]
     assert update["done"]
+
+
+@pytest.mark.slow
+def test_a_rollback_that_has_failed_for_a_while_preempts_again_after_a_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.features.jobs.service.state.PAUSE_US", 120_000_000)
+    scene = Scene(4)
+    spec = task("web", instances=3, update={"healthy_after": "20s", "max_failures": 1})
+    service = submit(scene.sim, "service", spec)
+    scene.job("bob", 9, preemptible=True)
+    scene.sim.run(25)
+    instruct(scene.sim, service, "apply", spec=spec | {"command": task("new")["command"]})
+    scene.sim.run(10)
+    scene.broken = {"new", "web"}
+    scene.sim.run(40)
+    scene.broken = set()
+
+    launches = scene.launches.copy()
+    scene.sim.run(60)
+    assert scene.launches == launches
+    assert not instruct(scene.sim, service)["update"]["done"]
+
+    assert scene.running(100) == {"web": 3, "bob": 1}
+    assert instruct(scene.sim, service)["update"]["done"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("canaries", [1, 2, 3])
+def test_a_service_that_fills_the_cluster_makes_room_for_all_its_canaries(canaries: int) -> None:
+    scene = Scene(6)
+    service = submit(scene.sim, "service", scaling(1))
+    scene.sim.run(25)
+    instruct(scene.sim, service, "apply", spec=scaling(1) | {"env": {"VERSION": "2"}, "update": {"canary": canaries}})
+    scene.sim.run(40)
+
+    assert instruct(scene.sim, service)["update"]["healthy_updated"] == canaries
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_an_update_gives_up_no_copy_of_min_instances(order: str) -> None:
+    scene = Scene(6)
+    spec = scaling(1) | {"min_instances": 4, "update": {"healthy_after": "20s", "order": order}}
+    service = submit(scene.sim, "service", spec)
+    scene.sim.run(25)
+    instruct(scene.sim, service, "apply", spec=spec | {"env": {"VERSION": "2"}})
+    scene.sim.run(20)
+    scene.job("bob", 6, preemptible=True)
+
+    assert min(scene.running(2)["web"] for _ in range(120)) == 4
+    update = instruct(scene.sim, service)["update"]
+    assert update["done"]
+    assert not update["failure"]
 
 
 @pytest.mark.slow

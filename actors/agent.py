@@ -168,8 +168,8 @@ class Agent(Actor):
         self.disk = DiskPressure(
             settings, self.workload, self.conditions, self._forget_sandboxes, self.tasks.on_launch_failed
         )
-        self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources)
         self.uptime = Uptime(settings, self.registration, self.workload, self.conditions)
+        self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources, self.uptime)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
 
         # Earlier parts reach later ones through callbacks.

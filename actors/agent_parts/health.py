@@ -6,6 +6,8 @@ the failure of a task with GPUs is reported only after a count, and as a loss if
 
 A program can also wait for a lost GPU for ever. So a container is **stranded** while one of its own cards is missing,
 and is killed if that lasts.
+
+A task is also lost, and has not failed, if it reaches a time limit of which a hanging disk has taken a good part.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ from .agent_resources import AgentResources
 from .launches import CONTAINERIZER, TaskOutcome
 from .registration import IDENTITY_KEY, Registration
 from .shares import held_by
+from .uptime import Uptime
 from .workload import TaskRun, Workload
 
 HEALTH = local("health")
@@ -39,6 +42,8 @@ HARM_US = 900 * SECOND_US
 """A task that outlives a GPU by this long was not harmed. PyTorch waits ten minutes for a rank that hangs in NCCL."""
 STRANDED_US = 60 * SECOND_US
 """How long a container may run on without its card. One wrong count must not cost a week's training."""
+MIN_HANG_PERCENT = 25
+"""The part of a time limit that a hang must have taken to be blamed. A minute's hang must not repeat a week's work."""
 MEM_TOLERANCE_PERCENT = 3
 """Each kernel keeps a different amount for itself. One module of 24 is more than this."""
 
@@ -83,12 +88,14 @@ class Health:
         workload: Workload,
         conditions: Conditions,
         resources: AgentResources,
+        uptime: Uptime,
     ) -> None:
         self._settings = settings
         self._registration = registration
         self._workload = workload
         self._conditions = conditions
         self._resources = resources
+        self._uptime = uptime
         self._declared_gpus = -(-settings.resources.scalar("gpus") // MILLI)
         self._present_gpus = self._declared_gpus
         self._is_counted = False
@@ -123,6 +130,38 @@ class Health:
             registration.identity = replace(registration.identity, resources=self._settings.resources)
             ctx.persist(IDENTITY_KEY, registration.identity)
 
+    # -- ends that are the host's fault ------------------------------------------------------------------------------
+
+    def excused(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> TaskOutcome:
+        """Return the outcome of a task that has run. If its host may have caused its end, the task is GONE.
+
+        A kill by the task's own scheduler counts as well: a gang stops a rank that hangs when its peers have failed.
+        """
+        was_stopped = outcome.state is TaskState.KILLED and outcome.reason is Reason.NONE and not run.killed_by
+        was_cut_short = was_stopped or outcome.reason is Reason.MAX_COMPLETION_TIME_REACHED
+        if (was_cut_short or outcome.reason is Reason.COMMAND_FAILED) and self._has_lost_gpu(ctx, run):
+            cause = "A GPU of the host has gone while the task ran."
+        elif was_cut_short and self._has_lost_time(ctx, run):
+            cause = "The host's disk hung while the task ran."
+        else:
+            return outcome
+        return replace(outcome, state=TaskState.GONE, reason=Reason.NONE, message=f"{cause} {outcome.message}")
+
+    def _has_lost_gpu(self, ctx: Context, run: TaskRun) -> bool:
+        """Any GPU of the host counts, because a driver that loses one card often fails the programs on the others."""
+        if run.container_id in self._stranded_since_us:
+            return True
+        lost_us = self._registration.identity.gpu_lost_us
+        return bool(run.gpus) and run.stream.launched_us < lost_us and ctx.now_us < lost_us + HARM_US
+
+    def _has_lost_time(self, ctx: Context, run: TaskRun) -> bool:
+        """Whether the task's time limit has passed, and the disk has hung for a good part of that time."""
+        limit_us = run.task.max_completion_ms * 1_000
+        start_us = run.stream.running_since_us or run.stream.launched_us
+        if not 0 < limit_us <= ctx.now_us - start_us:
+            return False
+        return 100 * self._uptime.hang_time_us(start_us, ctx.now_us) >= MIN_HANG_PERCENT * limit_us
+
     # -- GPUs -------------------------------------------------------------------------------------------------------
 
     def after_count(self, ctx: Context, container_id: ContainerId, report: Callable[[Context], None]) -> None:
@@ -136,23 +175,6 @@ class Health:
             self._asked_number += 1
             self._held[container_id] = _HeldEnd(self._asked_number, report)
             ctx.send(HEALTH, CountGpus(self._asked_number))
-
-    def excused(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> TaskOutcome:
-        """Return the outcome of a task that has run. If a lost GPU may have caused its end, the task is GONE.
-
-        Any GPU of the host counts, because a driver that loses one card often fails the programs on the others too.
-        A kill by the task's own scheduler counts as well: a gang stops a rank that hangs when its peers have failed.
-        """
-        lost_us = self._registration.identity.gpu_lost_us
-        was_harmed = bool(run.gpus) and run.stream.launched_us < lost_us and ctx.now_us < lost_us + HARM_US
-        was_harmed |= run.container_id in self._stranded_since_us
-        has_failed = outcome.reason in (Reason.COMMAND_FAILED, Reason.MAX_COMPLETION_TIME_REACHED)
-        was_stopped = outcome.state is TaskState.KILLED and outcome.reason is Reason.NONE and not run.killed_by
-        if not (was_harmed and (has_failed or was_stopped)):
-            return outcome
-
-        text = f"A GPU of the host has gone while the task ran. {outcome.message}"
-        return replace(outcome, state=TaskState.GONE, reason=Reason.NONE, message=text)
 
     @handles(GpusCounted, sender=Sender.PORT)
     def on_counted(self, ctx: Context, _sender: Address, message: GpusCounted) -> None:

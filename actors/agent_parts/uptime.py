@@ -40,6 +40,8 @@ class Uptime:
         self._marked_us = 0
         #: When the RecordsWritten was sent that has not arrived yet.
         self._unwritten_since_us: int | None = None
+        #: The times of the last hang that is over.
+        self._last_hang_us = range(0)
 
     def begin(self, ctx: Context) -> None:
         """Go on with a rest, and give the users time to fetch what they could not reach while the host was off."""
@@ -84,8 +86,20 @@ class Uptime:
 
     @handles(RecordsWritten, sender=Sender.PORT)
     def on_written(self, ctx: Context, _sender: Address, _message: RecordsWritten) -> None:
+        self._last_hang_us = self._latest_hang_us(ctx.now_us)
         self._unwritten_since_us = None
         self._conditions.clear(ctx, DISK_HANGS)
+
+    def hang_time_us(self, since_us: int, now_us: int) -> int:
+        """Return how much of the time since `since_us` the disk's latest hang has taken."""
+        hang_us = self._latest_hang_us(now_us)
+        return max(0, hang_us.stop - max(hang_us.start, since_us))
+
+    def _latest_hang_us(self, now_us: int) -> range:
+        since_us = self._unwritten_since_us
+        if since_us is not None and now_us - since_us >= DISK_SLOW_US:
+            return range(since_us, now_us)
+        return self._last_hang_us
 
     # -- crashes ----------------------------------------------------------------------------------------------------
 

@@ -40,6 +40,20 @@ def test_work_leaves_a_hanging_disk_within_five_minutes(work: str, at_s: float) 
     assert not problems(sim)
 
 
+@pytest.mark.parametrize("ranks", [1, 2])
+@pytest.mark.parametrize(
+    ("limit_s", "hang_s", "attempts"), [(100, 170, 2), (100, 230, 2), (200, 120, 2), (100, 10, 1), (400, 70, 1)]
+)
+def test_a_task_whose_time_a_hang_has_used_up_runs_again(limit_s: int, hang_s: int, attempts: int, ranks: int) -> None:
+    sim = hosts(*["cpus:1"] * ranks)
+    sim.play([batch(1, "job", 10_000, time_limit=limit_s, instances=ranks, gang=ranks > 1)])
+    sim.run(20)
+    hang_disk(sim, for_s=hang_s)
+    sim.run(500)
+
+    assert len(runs_of(sim, "")) == attempts * ranks
+
+
 @pytest.mark.parametrize("work", WORK)
 def test_a_launch_that_has_waited_for_the_disk_does_not_start_after_its_replacement(work: str) -> None:
     sim = hosts("cpus:1")

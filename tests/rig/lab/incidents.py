@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import time
 from collections.abc import Generator
 
@@ -61,18 +62,28 @@ def hang_a_mount(premises: Premises) -> Generator[None]:
 
 @contextlib.contextmanager
 def move_volume(premises: Premises) -> Generator[None]:
-    target = "a3" if _find_host_of(premises, "db").name == "a2" else "a2"
+    source = _find_host_of(premises, "db").name
+    targets = itertools.cycle(name for name in ("a2", "a3", STEADY_HOST) if name != source)
     owner = premises.members["finn"]
 
     def are_hosts_back() -> bool:
         return not any("recovering" in row["state"] for row in premises.operator.rows("agents"))
 
+    def try_next_host() -> bool:
+        """A host that is full of services is refused at once, since only batch tasks are waited for."""
+        order = MoveOrder(sent_s=premises.now_s(), volume="bio/db.data.0")
+        ended = owner.attempt(f"mesos-actor volume move db.data.0 --to {next(targets)}")
+        if "make room there first" in ended.stderr:
+            return False
+
+        assert ended.returncode == 0, f"status {ended.returncode}: {ended.stderr}"
+        order.done_s = premises.now_s()
+        premises.record.moves.append(order)
+        return True
+
     # A move is refused while its hosts are finding a new leader, and the incident before this one has ended a leader.
     wait_until(are_hosts_back, "the hosts have found the leader", RECOVERY_S, pause_s=1)
-    order = MoveOrder(sent_s=premises.now_s(), volume="bio/db.data.0")
-    premises.record.moves.append(order)
-    owner.run(f"mesos-actor volume move db.data.0 --to {target}")
-    order.done_s = premises.now_s()
+    wait_until(try_next_host, "a host has room for the database", LONGEST_JOB_S, pause_s=5)
     yield
 
 

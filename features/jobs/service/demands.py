@@ -51,7 +51,7 @@ class ServiceDemands:
         owed = [copy for copy in owed if copy.successor is None or not copy.successor.is_alone]
         if state.spec.scale is not None:
             occupied = len(state.members) - len(empty) + len(emptied_for_update)
-            owed = owed[: max(0, state.spec.firm_copies - occupied)]
+            owed = owed[: max(0, state.firm_slots - occupied)]
 
         waiting = [copy for copy in emptied_for_update if copy.successor is not None and not copy.successor.task_id]
         return {copy.index: copy for copy in (*waiting, *owed)}

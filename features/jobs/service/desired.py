@@ -248,21 +248,25 @@ class DesiredService(ServiceCopies):
         """Whether the service scales by itself, and may have one copy fewer to make room for its update."""
         return self.spec.scale is not None and self.spec.instances > self.fewest_for_update
 
+    @property
+    def firm_slots(self) -> int:
+        """How many slots keep their rooms. A stop-first update needs a copy beyond `min_instances`, to stop any."""
+        if self.behind and not self.trial.stopped and not self.replaces_first():
+            return self.fewest_for_update
+        return self.spec.firm_copies
+
     def firm_tasks(self) -> int:
         """How many of the service's tasks never yield for fair share.
 
         A service at its minimum can be updated only by exceeding that minimum. So once a successor was preempted, the
         successors are as safe as those of a service with a fixed number of copies.
         """
-        if self.can_give_up_copy or not self.behind:
-            return self.spec.firm_copies
-
         successors = self.successors()
-        if not any(successor.was_preempted for successor in successors):
-            return self.spec.firm_copies
+        if self.can_give_up_copy or not any(successor.was_preempted for successor in successors):
+            return self.firm_slots
 
         extra = len(self.surplus) + sum(not successor.is_alone for successor in successors)
-        return max(self.spec.firm_copies, self.spec.instances + extra)
+        return max(self.firm_slots, self.spec.instances + extra)
 
     def successors(self) -> list[Successor]:
         """The successors of all slots, launched or not."""

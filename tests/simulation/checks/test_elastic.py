@@ -388,19 +388,22 @@ def test_a_service_that_fills_the_cluster_makes_room_for_all_its_canaries(canari
 
 @pytest.mark.slow
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
-def test_an_update_gives_up_no_copy_of_min_instances(order: str) -> None:
+@pytest.mark.parametrize("is_rollback", [False, True])
+def test_an_update_gives_up_no_copy_of_min_instances(order: str, is_rollback: bool) -> None:
     scene = Scene(6)
     spec = scaling(1) | {"min_instances": 4, "update": {"healthy_after": "20s", "order": order}}
     service = submit(scene.sim, "service", spec)
     scene.sim.run(25)
-    instruct(scene.sim, service, "apply", spec=spec | {"env": {"VERSION": "2"}})
+    instruct(scene.sim, service, "apply", spec=spec | {"command": task("new")["command"]})
     scene.sim.run(20)
     scene.job("bob", 6, preemptible=True)
+    if is_rollback:
+        scene.broken.add("new")
 
     assert min(scene.running(2)["web"] for _ in range(120)) == 4
     update = instruct(scene.sim, service)["update"]
     assert update["done"]
-    assert not update["failure"]
+    assert bool(update["failure"]) == is_rollback
 
 
 @pytest.mark.slow

@@ -44,6 +44,8 @@ STRANDED_US = 60 * SECOND_US
 """How long a container may run on without its card. One wrong count must not cost a week's training."""
 MIN_HANG_PERCENT = 25
 """The part of a time limit that a hang must have taken to be blamed. A minute's hang must not repeat a week's work."""
+RANK_SKEW_US = 5 * SECOND_US
+"""The ranks of a gang start at slightly different times, so the first rank's limit stops the others before theirs."""
 MEM_TOLERANCE_PERCENT = 3
 """Each kernel keeps a different amount for itself. One module of 24 is more than this."""
 
@@ -155,10 +157,11 @@ class Health:
         return bool(run.gpus) and run.stream.launched_us < lost_us and ctx.now_us < lost_us + HARM_US
 
     def _has_lost_time(self, ctx: Context, run: TaskRun) -> bool:
-        """Whether the task's time limit has passed, and the disk has hung for a good part of that time."""
+        """Whether the task was stopped at its time limit, and the disk has hung for a good part of that time."""
         limit_us = run.task.max_completion_ms * 1_000
         start_us = run.stream.running_since_us or run.stream.launched_us
-        if not 0 < limit_us <= ctx.now_us - start_us:
+        stop_us = run.kill_requested_us or ctx.now_us
+        if not 0 < limit_us <= stop_us - start_us + RANK_SKEW_US:
             return False
         return 100 * self._uptime.hang_time_us(start_us, ctx.now_us) >= MIN_HANG_PERCENT * limit_us
 

@@ -123,6 +123,7 @@ class TaskKills:
         """Kill a command task. KILLING is reported once, and only after RUNNING was reported."""
         self._reports.send_start(ctx, run)
         earlier_ms = run.stream.kill_grace_ms
+        run.kill_requested_us = run.kill_requested_us or ctx.now_us
         run.kill_grace_ms = grace_ms
         run.stream.kill_grace_ms = grace_ms if earlier_ms is None else min(grace_ms, earlier_ms)
         if run.stream.state is TaskState.RUNNING:

@@ -6,6 +6,8 @@ records wait. Pings are answered without that wait, and carry the condition to t
 
 from __future__ import annotations
 
+from collections import deque
+
 from msgspec.structs import replace
 
 from ...protocol.durations import rounded_up
@@ -25,6 +27,8 @@ BUSY_MARK_US = 60 * SECOND_US
 """How often a host with tasks writes. Tasks that wait for the disk cause no records, so nothing else shows that."""
 IDLE_MARK_US = 3_600 * SECOND_US
 DAY_US = 86_400 * SECOND_US
+MAX_HANGS = 100
+"""So many of the disk's past hangs are remembered."""
 
 
 class Uptime:
@@ -40,8 +44,7 @@ class Uptime:
         self._marked_us = 0
         #: When the RecordsWritten was sent that has not arrived yet.
         self._unwritten_since_us: int | None = None
-        #: The times of the last hang that is over.
-        self._last_hang_us = range(0)
+        self._past_hangs_us: deque[range] = deque(maxlen=MAX_HANGS)
 
     def begin(self, ctx: Context) -> None:
         """Go on with a rest, and give the users time to fetch what they could not reach while the host was off."""
@@ -86,20 +89,21 @@ class Uptime:
 
     @handles(RecordsWritten, sender=Sender.PORT)
     def on_written(self, ctx: Context, _sender: Address, _message: RecordsWritten) -> None:
-        self._last_hang_us = self._latest_hang_us(ctx.now_us)
+        if hang_us := self._present_hang_us(ctx.now_us):
+            self._past_hangs_us.append(hang_us)
         self._unwritten_since_us = None
         self._conditions.clear(ctx, DISK_HANGS)
 
     def hang_time_us(self, since_us: int, now_us: int) -> int:
-        """Return how much of the time since `since_us` the disk's latest hang has taken."""
-        hang_us = self._latest_hang_us(now_us)
-        return max(0, hang_us.stop - max(hang_us.start, since_us))
+        """Return for how long the disk was seen to hang since `since_us`."""
+        hangs_us = (*self._past_hangs_us, self._present_hang_us(now_us))
+        return sum(max(0, hang_us.stop - max(hang_us.start, since_us)) for hang_us in hangs_us)
 
-    def _latest_hang_us(self, now_us: int) -> range:
+    def _present_hang_us(self, now_us: int) -> range:
         since_us = self._unwritten_since_us
         if since_us is not None and now_us - since_us >= DISK_SLOW_US:
             return range(since_us, now_us)
-        return self._last_hang_us
+        return range(0)
 
     # -- crashes ----------------------------------------------------------------------------------------------------
 

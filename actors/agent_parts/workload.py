@@ -271,6 +271,8 @@ class TaskRun(msgspec.Struct, eq=False):
     """The names of its container's GPUs."""
     traffic_us: int = 0
     """When data last passed through one of its sessions, or its standard input."""
+    kill_requested_us: int = 0
+    """When its first kill was requested, other than by its time limit."""
 
     def __post_init__(self) -> None:
         self.owes_delay = self.task.shutdown_delay_ms > 0

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.testing import SimCluster, cluster, faults
+from mesos_actor.testing import Run, SimCluster, cluster, faults
+from tests.features.slurm.simulated import listed, sbatch, slurm_cluster
 from tests.simulation.judge.scenes import batch, hosts, problems, runs_of, service
 
 pytestmark = pytest.mark.slow
@@ -17,8 +18,8 @@ WORK = {
 }
 
 
-def hang_disk(sim: SimCluster, for_s: float) -> None:
-    sim.faults.slow_sync("agent0", nth=sim.world.plan.asked(faults.DieAtSync("agent0", 0)), by_s=for_s)
+def hang_disk(sim: SimCluster, for_s: float, host: str = "agent0") -> None:
+    sim.faults.slow_sync(host, nth=sim.world.plan.asked(faults.DieAtSync(host, 0)), by_s=for_s)
 
 
 @pytest.mark.parametrize("at_s", [0.9, 20])
@@ -52,6 +53,27 @@ def test_a_task_whose_time_a_hang_has_used_up_runs_again(limit_s: int, hang_s: i
     sim.run(500)
 
     assert len(runs_of(sim, "")) == attempts * ranks
+
+
+def test_the_hangs_under_a_task_are_added_up() -> None:
+    sim = hosts("cpus:1")
+    sim.play([batch(1, "job", 10_000, time_limit=400)])
+    sim.run(20)
+    for _ in range(2):
+        hang_disk(sim, for_s=70)
+        sim.run(200)
+
+    assert len(runs_of(sim, "")) == 2
+
+
+def test_a_hang_that_only_delays_the_release_of_a_node_does_not_repeat_a_slurm_job() -> None:
+    sim = slurm_cluster(lambda _: Run(duration_us=90_000_000))
+    sbatch(sim, "-N 2 -t 2 --no-requeue")
+    sim.run(20)
+    hang_disk(sim, for_s=100, host="agent1")
+    sim.run(200)
+
+    assert listed(sim) == {"1": "COMPLETED 0:0"}
 
 
 @pytest.mark.parametrize("work", WORK)

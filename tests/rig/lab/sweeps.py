@@ -51,10 +51,10 @@ class Sweep:
         return self.attempts[-1].ids[0]
 
 
-def _copy_repository(directory: Path) -> None:
-    """Write the corrected code, with this project's documents as the texts to learn from."""
+def _copy_repository(directory: Path, corpus: Path) -> None:
+    """Write the corrected code, with the texts to learn from."""
     shutil.copytree(REPOSITORY, directory, dirs_exist_ok=True)
-    shutil.copytree(CORPUS, directory / "corpus", ignore=shutil.ignore_patterns("*.png"), dirs_exist_ok=True)
+    shutil.copytree(corpus, directory / "corpus", ignore=shutil.ignore_patterns("*.png"), dirs_exist_ok=True)
     (directory / ".gitignore").write_text(IGNORED)
 
 
@@ -85,7 +85,7 @@ def _make_file(name: str, shared: Path) -> dict[str, Any]:
 
 def run_plainly(directory: Path) -> None:
     """Run every training without a cluster or a container. The results of instance N go to `results/N`."""
-    _copy_repository(directory)
+    _copy_repository(directory, CORPUS)
     variables = {"PYTHONPATH": str(training_image.PACKAGES)}
     for index, item in enumerate(ITEMS):
         command = [str(training_image.PYTHON), "-S", "train.py", item]
@@ -114,7 +114,8 @@ class Sweeps:
     def run_sweep(self, member: Person, name: str) -> None:
         """Submit a first draft, read why some trainings have failed, and rerun those with corrected code."""
         directory = member.host.disk / name
-        _copy_repository(directory)
+        corpus = self._plain / "corpus"  # the checkout's documents may be edited during the day
+        _copy_repository(directory, corpus)
         _add_mistakes(directory)
         author = f"-c user.name={member.user} -c user.email={member.user}@example.org"
         member.run(f"cd ~/{name}; git init --quiet; git add .; git {author} commit --quiet --message 'First draft'")
@@ -123,7 +124,7 @@ class Sweeps:
         self._await_end(sweep)
         self._accounts.check_failures(sweep.attempts[0], MISTAKES)
 
-        _copy_repository(directory)
+        _copy_repository(directory, corpus)
         unfinished = {index for indexes in MISTAKES.values() for index in indexes}
         if any(order.is_removal and order.done_s < NEVER for order in self._premises.record.cordons):
             unfinished |= self._accounts.find_successes_on(VANISHING_HOST, sweep.attempts)  # their files are gone

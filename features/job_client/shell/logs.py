@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from ....actors.file_cursor import dropped_text, truncated_text
 from ....protocol.errors import MesosActorError, Unavailable
@@ -40,6 +40,12 @@ def _sandbox_of(task: TaskRow) -> tuple[str, str]:
     return task["agent_id"], task["container_id"]
 
 
+class _UnreadFile(NamedTuple):
+    task: TaskRow
+    path: str
+    tail: int | None
+
+
 class LogReader:
     """Reads the files `paths` in the target's sandboxes, and passes each piece to `on_data` after its path. With
     several tasks, each line begins with its task's id, or for calls with their worker's."""
@@ -62,8 +68,14 @@ class LogReader:
         self._silent: set[str] = set()
         #: How far each file of a sandbox was read.
         self._offsets_bytes: dict[tuple[str, str, str], int] = {}
+        #: The files that could not be read to their ends.
+        self._unread: list[_UnreadFile] = []
         self.has_output = False
-        self.is_complete = True
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether every file was read to its end."""
+        return not self._unread
 
     def _wanted(self, tasks: Sequence[TaskRow]) -> list[TaskRow]:
         started = [task for task in tasks if task["container_id"]]
@@ -118,6 +130,8 @@ class LogReader:
                 is_over = tasks[-1]["state"] == TaskState.FINISHED
             if is_last or (is_over and (is_one_task or kind_of(job) != "service")):
                 await asyncio.gather(*following)
+                if self._unread and not has_ended(job):  # the job was running when we began
+                    await self._catch_up(tasks)
                 return
             await asyncio.sleep(LOOK_AGAIN_S)
             done = {follower for follower in following if follower.done()}
@@ -127,9 +141,27 @@ class LogReader:
             tasks = await tasks_of(client, target, 0 if is_last else None)
             tail = None
 
+    async def _catch_up(self, tasks: Sequence[TaskRow]) -> None:
+        """Read the rest of the files whose hosts were away and are back, as after a reboot."""
+        hosts = await self._client.query("agents", {"state": "active"})
+        addresses = {host["agent_id"]: host["address"] for host in hosts}
+        readable = [file for file in self._unread if file.task["agent_id"] in addresses]
+        self._unread = [file for file in self._unread if file.task["agent_id"] not in addresses]
+        self._silent.clear()
+
+        # Without a prefix, an earlier attempt's last lines would pass for the latest attempt's.
+        self._has_prefixes |= len(tasks) > 1
+        for file in readable:
+            task = file.task.copy()
+            task["agent_address"] = addresses[task["agent_id"]]
+            await self._read(task, file.path, file.tail, follow=True)
+        if self.is_complete:
+            tell("the output that was missing has arrived")
+
     async def _read(self, task: TaskRow, path: str, tail: int | None, follow: bool) -> None:
         """Read one file. If that fails, say why, and go on with the others."""
         if task["agent_id"] in self._silent:
+            self._unread.append(_UnreadFile(task, path, tail))
             return
         worker = task.get("executor_id") if kind_of(self._target.job) == "calls" else ""
         prefix = f"[{printable_text(worker or task['task_id'])}] ".encode() if self._has_prefixes else b""
@@ -151,7 +183,7 @@ class LogReader:
                 raise
             if isinstance(error, Unavailable):
                 self._silent.add(task["agent_id"])
-            self.is_complete = False
+            self._unread.append(_UnreadFile(task, path, tail))
             tell(str(error))
         if rest:
             self._write(path, prefix + rest + b"\n")

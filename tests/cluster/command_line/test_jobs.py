@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import tomllib
 from pathlib import Path
 
@@ -91,6 +92,25 @@ def test_logs_follows_a_task_while_its_agent_is_away_for_longer_than_a_few_timeo
 
     ended = following.ended()
     assert (ended.status, ended.out) == (0, "before\nafter\n")
+
+
+def test_logs_follow_catches_up_on_an_attempt_that_has_ended_with_its_host(cluster: Cluster) -> None:
+    first = "trap 'echo stopped; exit 1' TERM; echo first; while :; do sleep 0.1; done"
+    cluster.batch("talks", shell=f"if [ -e {cluster.file('go')} ]; then echo second; else {first}; fi")
+    following = cluster.spawn_cli("logs", "-f", "--stdout", "--timeout", "1s", "talks")
+    until(lambda: "first" in following.output.read_text(), "the first line")
+
+    following.signal(signal.SIGSTOP)  # so that it misses the last line
+    cluster.ok("stop", "--work-dir", str(cluster.directory / cluster.agent.name))
+    following.signal(signal.SIGCONT)
+    until(lambda: "the agent at" in following.log.read_text(), "the follower gives the first attempt up")
+    cluster.file("go").touch()
+    cluster.agent.start()
+
+    ended = following.ended()
+    assert ended.status == 0, ended
+    assert [line.split()[-1] for line in ended.out.splitlines()] == ["first", "second", "stopped"]
+    assert ended.out.endswith("[t.0] stopped\n")
 
 
 def test_jobs_have_true_states_and_a_name_that_means_several_ends_none(shared: Cluster) -> None:

@@ -115,7 +115,7 @@ class Wire:
             own.add_done_callback(self._tasks.discard)
         try:
             back_reader, back_writer = await asyncio.open_connection("127.0.0.1", self._to_port)
-        except ConnectionRefusedError:
+        except ConnectionError:
             writer.close()
             return
         self._writers += [writer, back_writer]
@@ -144,13 +144,16 @@ class Wire:
     def close(self) -> None:
         self._is_closed = True
         self.cut()
-        self._server.close()
         self._loop.run_until_complete(self._closed())
 
     async def _closed(self) -> None:
-        await self._server.wait_closed()
+        # asyncio never closes a connection that it has accepted, but not yet given a transport, when its server closes.
+        self._loop.remove_reader(self._server.sockets[0].fileno())
         for _ in range(TURNS_TO_ACCEPT):
             await asyncio.sleep(0)
+
+        self._server.close()
+        await self._server.wait_closed()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
 

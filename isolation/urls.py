@@ -201,7 +201,11 @@ def _connection_class(connect: Connect | None, check_peer: CheckPeer | None, soc
     class Response(_Response):
         def __init__(self, sock: socket.socket, debuglevel: int = 0, method: str | None = None) -> None:
             super().__init__(sock, debuglevel, method)
-            sockets.add(getattr(sock, "socket", sock))  # TLS within a proxy's TLS has a wrapper around the socket
+            try:
+                sockets.add(getattr(sock, "socket", sock))  # TLS within a proxy's TLS has a wrapper around the socket
+            except UrlError:
+                self.close()  # nobody else gets this response, whose file keeps the socket open
+                raise
 
     class Connection(HTTPConnection):
         response_class = Response
@@ -257,7 +261,12 @@ class UrlOpener:
 
     def close(self) -> None:
         """Close the idle connections."""
-        self._pools.clear()
+        while self._pools:
+            _, manager = self._pools.popitem()
+            # A manager's own `clear` leaves its connections open for as long as any response is referenced.
+            servers = manager.pools.keys()
+            for server in servers:
+                manager.pools[server].close()
 
     def open(
         self, url: str, headers: Mapping[str, str], method: str = "GET", *, follows_redirects: bool = True

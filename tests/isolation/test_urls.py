@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
 import threading
 from collections.abc import Iterator
@@ -113,3 +114,25 @@ def test_certificates_are_verified_alike_whatever_pythons_default_is(monkeypatch
 
     assert ssl.VERIFY_X509_STRICT not in context.verify_flags
     assert (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, True)
+
+
+@pytest.mark.parametrize("ending", ["aborted before the answer", "body unread", "body read"])
+def test_a_closed_opener_leaves_no_socket_to_the_garbage_collector(ending: str) -> None:
+    ours, theirs = socket.socketpair()
+    theirs.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\nx")
+
+    def connect(*_: object) -> socket.socket:
+        if ending == "aborted before the answer":
+            opener.abort()
+        return ours
+
+    # The error and the response stay referenced, as they do in the traceback of a pull that has failed.
+    with theirs, closing(opener := UrlOpener(urllib3.Timeout(120), connect=connect)):
+        if ending == "aborted before the answer":
+            with pytest.raises(UrlError, match="cancelled") as _error:
+                opener.open("http://localhost/", {})
+        else:
+            with closing(opener.open("http://localhost/", {})) as response:
+                response.read(1 if ending == "body read" else 0)
+
+    assert ours.fileno() == -1

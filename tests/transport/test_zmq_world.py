@@ -1,4 +1,4 @@
-"""The wire of the transport's tests leaves no socket to the garbage collector, whose warning would fail a later test."""
+"""The tests' wire leaves no socket to the garbage collector, whose warning would fail a later test."""
 
 from __future__ import annotations
 

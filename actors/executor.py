@@ -49,8 +49,7 @@ from .callback_names import check_callbacks
 from .callbacks import CallbackActor, CallbackHost, Callbacks
 
 REGISTRATION_BACKOFF_US = SECOND_US
-"""The longest pause between registration attempts: half the time that a restarted agent waits for its executors (Mesos:
-both 2 s, MESOS_SUBSCRIPTION_BACKOFF_MAX and --executor_reregistration_timeout, which is a race)."""
+"""The longest pause between registration attempts (Mesos: MESOS_SUBSCRIPTION_BACKOFF_MAX, 2 s)."""
 RECOVERY_TIMEOUT_US = 900 * SECOND_US
 """How long an executor waits for its agent to come back before it shuts down (Mesos: --recovery_timeout, 15 min)."""
 UPDATE_RETRY_US = 5 * SECOND_US

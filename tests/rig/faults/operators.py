@@ -74,8 +74,18 @@ def drain(premises: Premises, agent: Node) -> Generator[None]:
     """Half of the drains must complete. The others are called off."""
     deadline_s, options = premises.rng.choice(DRAINS)
     watch = premises.rng.choice(("--watch", ""))
+
+    def order_drain() -> bool:
+        try:
+            _order(premises, f"drain {agent.name} --deadline {deadline_s}s {options} {watch}")
+        except ChildProcessError as error:
+            if "it is drained when it returns" not in str(error):
+                raise
+            return False  # another fault has hit the host, so the operator watches again
+        return True
+
     with cordon(premises, agent, deadline_s):
-        _order(premises, f"drain {agent.name} --deadline {deadline_s}s {options} {watch}")
+        wait_until(order_drain, f"{agent.name} is drained", 2 * ORDER_LIMIT_S, pause_s=1)
         yield
 
 

@@ -428,7 +428,8 @@ def test_two_frameworks_race_for_what_one_gives_back() -> None:
 # -- custom executors --------------------------------------------------------------------------------------------------
 
 
-def test_a_task_of_a_custom_executor_lives_through_the_restart_of_its_agent() -> None:
+@pytest.mark.parametrize("busy_s", [0, 5, 45])
+def test_a_task_of_a_custom_executor_lives_through_the_restart_of_its_agent(busy_s: int) -> None:
     sim = cluster(agents=1)
     sim.add_executor("w", Worker)
     mine = sim.add_framework(lambda: One(executor_task("t", worker("w"), ONE_CPU), 600))
@@ -436,10 +437,11 @@ def test_a_task_of_a_custom_executor_lives_through_the_restart_of_its_agent() ->
     (executor,) = sim.executor_hosts.values()
 
     sim.agents[0].crash()
+    executor.pause(busy_s * 1_000_000)
     sim.run(1)
     sim.agents[0].start()
     sim.until(lambda: sim.agents[0].actor.registration.connected, 20)
-    sim.run(3)
+    sim.run(3 + busy_s)
     posted(mine, lambda f: f.message(sim.agents[0].agent_id, "w", b"result"))
 
     sim.until(lambda: mine.states("t") == [RUNNING, FINISHED], 20)

@@ -49,9 +49,9 @@ def counting(kind: str, number: int) -> str:
 def cli(*arguments: str) -> str:
     command = (sys.executable, "-m", "mesos_actor", *arguments)
     ended = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    sys.stderr.write(ended.stderr)
     if ended.returncode:
         raise ChildProcessError(f"status {ended.returncode}: {ended.stderr[-400:]}")
-    sys.stderr.write(ended.stderr)
     return ended.stdout
 
 

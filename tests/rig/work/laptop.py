@@ -55,7 +55,8 @@ class Laptop:
         host = premises.add_host("laptop")
         host.run(*shlex.split(premises.operator.run("mesos-actor invite user ada")))
         shutil.copy(PROGRAMS / "laptop.py", host.disk)  # so that no agent can import it
-        self._node = premises.add_client(host, ("env", f"RIG_SHARED={premises.shared}", sys.executable, "laptop.py"))
+        variables = (f"RIG_SHARED={premises.shared}", "PYTHONFAULTHANDLER=1")
+        self._node = premises.add_client(host, ("env", *variables, sys.executable, "laptop.py"))
         wait_until(self._has_done_each_kind, "the first work of each kind", LIMIT_S)
 
     def _has_done_each_kind(self) -> bool:
@@ -65,6 +66,12 @@ class Laptop:
     def _audit(self) -> tuple[dict[str, Counter[str]], list[str]]:
         return audit(self._requests.read_text(), count_effects(self._premises.ledger.read_text()))
 
+    def _show_stacks(self) -> None:
+        """List the laptop's processes, and abort its commands. Their stacks then appear in `laptop.log`."""
+        host = self._node.host
+        self._premises.say(host.attempt("ps", "-eLo", "pid,ppid,etimes,stat,wchan,args").stdout)
+        host.attempt("pkill", "-ABRT", "-f", "[-]m mesos_actor")
+
     def finish(self) -> Iterator[Claim]:
         try:
             self._node.wait_for_success(LIMIT_S)
@@ -73,6 +80,8 @@ class Laptop:
             yield Claim(holds=False, text=str(error))
 
         counts, remarks = self._audit()
+        if any(row["hanging"] for row in counts.values()):
+            self._show_stacks()
         for remark in remarks:
             self._premises.say(remark)
         for kind, row in counts.items():

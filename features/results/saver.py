@@ -1,7 +1,7 @@
 """The agent's part: remembers which sandboxes hold results, and saves them during a drain.
 
-An ephemeral agent may vanish without notice, so it saves after each task. Only declared files are persisted and can
-hold a host back. Logs are saved for the ended tasks that the agent remembers anyway.
+An ephemeral agent may vanish without notice, so it saves after each task. Only declared files can hold a host back.
+Logs are saved for the ended tasks that the agent remembers anyway.
 """
 
 from __future__ import annotations
@@ -40,6 +40,10 @@ from ..jobs.batch.output_names import result_path
 from .upload import ENTRY_BYTES, Sandbox, Steps, Upload, normalize
 
 KEY_PREFIX = "results/"
+PROGRESS_KEY = "saved-logs"
+"""Lists the sandboxes whose logs an unfinished drain has saved, so that a host that keeps crashing gets to the end."""
+MAX_PROGRESS = 10_000
+"""The length of that list. Further logs are saved again after a restart."""
 ROUND_TIMER = "results-round"
 RESEND_TIMER = "results-resend"
 ROUND_SANDBOXES = 100
@@ -66,6 +70,7 @@ class Saver:
         self._problems: dict[ContainerId, str] = {}
         #: The ended tasks whose logs need no upload any more.
         self._done: set[ContainerId] = set()
+        self._has_progress_record = False
         self._steps: Steps[None] | None = None
         self._upload = Upload()
         self._round: list[Sandbox] = []
@@ -91,6 +96,9 @@ class Saver:
             if key.startswith(KEY_PREFIX) and isinstance(record, UserRecord):
                 sandbox = msgpack.decode(record.data, type=Sandbox)
                 self._unsaved[sandbox.container_id] = sandbox
+            elif key == PROGRESS_KEY and isinstance(record, UserRecord):
+                self._done = msgpack.decode(record.data, type=set[ContainerId])
+                self._has_progress_record = True
 
     @on_event("task_updated")
     def note_task(self, ctx: Context, run: TaskRun, _status: object) -> None:
@@ -205,6 +213,9 @@ class Saver:
             return
         if order.emptied_us and self._agent.registration.connected:
             ctx.send(self._agent.registration.master, Vacated(order.emptied_us, self._describe_problems()))
+            if self._has_progress_record:
+                ctx.persist(PROGRESS_KEY, None)
+                self._has_progress_record = False
 
     def _describe_problems(self) -> str:
         if not self._problems:
@@ -322,6 +333,10 @@ class Saver:
 
         if len(self._done) > 2 * self._workload.ended.limit + self._workload.run_count:
             self._done.intersection_update(task.container_id for task in self._workload.ended)
+        if self._order is not None:
+            ctx.persist(PROGRESS_KEY, UserRecord(msgpack.encode(sorted(self._done)[:MAX_PROGRESS])))
+            self._has_progress_record = True
+
         self._retry_at_us = ctx.now_us + RETRY_US
         self._continue(ctx)
 

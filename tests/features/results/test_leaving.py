@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.features.results import saver
 from mesos_actor.features.results.shell import port
 from mesos_actor.features.results.upload import LOG_END_BYTES
 from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal, Role
@@ -121,6 +122,30 @@ def test_a_host_saves_and_leaves_although_messages_are_lost(monkeypatch: pytest.
 
     assert len(lost) == 3
     assert read(sim, first, "r00") == CONTENT
+
+
+@pytest.mark.parametrize("loses_power", [False, True])
+def test_a_host_that_keeps_crashing_gets_to_the_end_of_its_logs(
+    monkeypatch: pytest.MonkeyPatch, loses_power: bool
+) -> None:
+    monkeypatch.setattr(saver, "ROUND_SANDBOXES", 1)
+    sim = cluster(1)
+    assert outcome(sim, batch(sim, ["true"], instances=4)) == "finished"
+    tasks = rows(sim, "tasks")
+    sim.run(60)
+    uploads: list[Message] = []
+    sim.world.listen(SaveResults, lambda _, message: uploads.append(message))
+
+    drain(sim, mark_gone=True)
+    for _ in range(3):
+        sim.until(lambda: len(uploads) == 2)  # so the first one was confirmed
+        uploads.clear()
+        sim.agents[0].crash(machine=loses_power)
+        sim.agents[0].start()
+    until_gone(sim)
+
+    assert len(uploads) == 1
+    assert [read(sim, task, "stderr") for task in tasks] == [b""] * 4
 
 
 def test_a_leader_that_confirms_by_itself_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:

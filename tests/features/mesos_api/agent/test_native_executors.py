@@ -58,6 +58,8 @@ def test_a_restarted_agent_must_ask_its_drivers_to_reconnect(monkeypatch: pytest
     scene.agent.crash()
     scene.agent.start()
     scene.sim.run(10)
+    if is_planted:
+        scene.sim.run(scene.agent.settings.executor_reregistration_timeout_ms / 1_000)
 
     assert scene.owner.statuses[-1].state is (TaskState.GONE if is_planted else TaskState.FINISHED)
 

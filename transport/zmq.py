@@ -45,7 +45,6 @@ from .settings import LISTENER_INTERVALS, TransportSettings
 from .tcp_progress import TcpProgress, read_progress
 from .transport import Deliver, LinkLost
 from .zap import Authenticator, Report, read_user_id
-from .zmq_context import close_context
 from .zmq_links import (
     DOES_NOT_READ,
     FRAME_TOO_FULL,
@@ -279,7 +278,7 @@ class ZmqTransport:
             self._close_dialled(link, self._settings.linger_ms)
         if self._state.listener is not None:
             self._state.listener.close(self._settings.linger_ms)
-        close_context(self._context, self._settings.linger_ms)  # it waits, so that no port stays bound
+        self._context.term()  # blocks until all is sent or the linger expires, so no port stays bound
 
     def _report_unless_closed(self, node: Node) -> None:
         if not self._closed:

@@ -1,6 +1,6 @@
 """The agent's part: remembers which sandboxes hold results, and saves them during a drain.
 
-An ephemeral agent may vanish without notice, so it saves after each task. Only declared files can hold a host back.
+An ephemeral agent may vanish without notice, so it saves after each task. Only declared files can prevent a removal.
 Logs are saved for the ended tasks that the agent remembers anyway.
 """
 
@@ -43,7 +43,7 @@ KEY_PREFIX = "results/"
 PROGRESS_KEY = "saved-logs"
 """Lists the sandboxes whose logs an unfinished drain has saved, so that a host that keeps crashing gets to the end."""
 MAX_PROGRESS = 10_000
-"""The length of that list. Further logs are saved again after a restart."""
+"""The most sandboxes under PROGRESS_KEY. Further logs are saved again after a restart."""
 ROUND_TIMER = "results-round"
 RESEND_TIMER = "results-resend"
 ROUND_SANDBOXES = 100

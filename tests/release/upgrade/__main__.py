@@ -222,7 +222,7 @@ class Site(ClusterProcesses):
         self.service_file = json.dumps(service)
         old.ok("service", "apply", "-", given=self.service_file)
         old.ok("submit", "--name", "batch", "--instances", "3", "--max-running", "2", *SMALL, "--", waiting("batch"))
-        # By default the task outlives its `run` by ten minutes, and the checks take longer in the emulated machine.
+        # By default the task outlives its `run` by 11 minutes, and the checks take longer in the emulated machine.
         patience = ("--timeout", f"{LIMIT_S}s", "--failover-timeout", "2h")
         self.command.start("run", *patience, "--name", "command", *SMALL, "--", waiting("command"))
         in_image = ("--image", self.image.name, "--env", f"HOME={self.home}")  # `has` knows the task by this HOME

@@ -67,7 +67,10 @@ def run(lab: Cluster, *command: str, given: bytes = b"", status: int = 0) -> sub
 
 def test_names_are_found_although_ssh_lowers_their_case_and_doubtful_ones_are_refused(lab: Cluster) -> None:
     assert "'%h'" in lab.ok("ssh-config")
-    for name in ("dev", "Dev.0", "Dev.ads"):
+    names = ["dev", "Dev.0"]
+    if can_have_members():  # only then is there a team
+        names.append("Dev.ads")
+    for name in names:
         assert run(lab, "ssh", f"{name}.mesos", "echo $COLOUR").stdout == b"red\n"
 
     lab.batch("grouped", group="Shell", mem=64, shell="exec sleep 600")

@@ -34,6 +34,8 @@ from .requests import Requests
 from .update_dedup import Deliveries
 
 _BREAKING = (TERMINAL - {TaskState.FINISHED}) | {TaskState.UNKNOWN}
+_ANSWERS_AFTER_END = TERMINAL | {TaskState.UNKNOWN, TaskState.UNREACHABLE}
+"""What a leader may answer about a task that has ended. Once it has forgotten the task, it goes by the host's state."""
 FIRST_PAUSE_US = 2_000_000
 MAX_PAUSE_US = 60_000_000
 MAX_TASKS_A_MESSAGE = 1_000
@@ -312,7 +314,7 @@ class TrackedTasks:
             and status.task_id not in self.tasks
             and status.task_id not in self.kills
             and status.task_id not in self.reconciling
-            and (status.state in TERMINAL or status.state is TaskState.UNKNOWN)
+            and status.state in _ANSWERS_AFTER_END
         )
 
     def note_status(self, status: Status) -> None:

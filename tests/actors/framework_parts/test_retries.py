@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
@@ -29,7 +30,7 @@ from mesos_actor.protocol.messages.scheduler import (
 )
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import Reason, Source, TaskState
+from mesos_actor.protocol.task_state import TERMINAL, Reason, Source, TaskState
 from tests.actors.framework_parts.driver_bench import AGENT, FRAMEWORK, Bench, offer, sent, status, task, update
 
 ONE = Demand(Role("*"), Resources.of(cpus=1), 3)
@@ -209,6 +210,23 @@ def test_older_news_of_a_task_that_a_reconciliation_declared_ended_is_only_ackno
     assert calls == len(bench.calls)
     bench.get(Update(FRAMEWORK, replace(ended, update_id=UpdateId("t1.c:1"))))
     assert (bench.calls[-1][0], bench.calls[-1][1].state) == ("on_update", TaskState.FINISHED)
+
+
+@pytest.mark.parametrize("end", sorted(TERMINAL))
+@pytest.mark.parametrize("answer", [TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.GONE])
+def test_an_answer_that_has_crossed_a_tasks_end_does_not_bring_the_task_back(end: TaskState, answer: TaskState) -> None:
+    """The leader has forgotten the task by then, and answers by the state of the host."""
+    bench = with_task()
+    bench.acting(lambda f: f.reconcile({"t1": AGENT}))
+    late = Update(FRAMEWORK, replace(status("t1", answer, ""), reason=Reason.RECONCILIATION))
+
+    bench.get(Update(FRAMEWORK, status("t1", end, "")))
+    bench.get(late)
+    assert bench.calls[-1][1].state is end
+
+    bench.acting(lambda f: f.reconcile({"t1": AGENT}))
+    bench.get(late)
+    assert bench.calls[-1][1].state is answer
 
 
 def test_no_retry_timer_runs_while_nothing_is_pending() -> None:

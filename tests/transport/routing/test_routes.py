@@ -6,6 +6,7 @@ import asyncio
 import socket
 import threading
 from collections.abc import Iterator
+from concurrent.futures import Future
 from typing import Any
 
 import pytest
@@ -43,6 +44,26 @@ def names(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
     monkeypatch.setattr(socket, "getaddrinfo", server := NameServer())
     yield server
     server.answers.set()
+
+
+@pytest.mark.parametrize("turns", range(8))
+def test_a_look_up_stays_cancelled_whenever_its_answer_comes(monkeypatch: pytest.MonkeyPatch, turns: int) -> None:
+    """A search that went on would open a socket for a link that has ended, and nobody would close that socket."""
+    answer = Future[None]()
+    monkeypatch.setattr(routes, "_look_ups", {"m.test": answer})
+
+    async def cancel() -> None:
+        asking = asyncio.create_task(addresses_of("m.test"))
+        await asyncio.sleep(0)
+        answer.set_result(None)
+        for _ in range(turns):
+            await asyncio.sleep(0)
+
+        was_running = asking.cancel()
+        await asyncio.wait([asking])
+        assert asking.cancelled() == was_running
+
+    asyncio.run(cancel())
 
 
 def test_a_name_keeps_its_last_answer_while_its_server_fails_or_hangs(names: NameServer) -> None:

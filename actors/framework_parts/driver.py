@@ -21,7 +21,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.containers import FileData
 from ...protocol.messages.exec_sessions import SignalContainer
-from ...protocol.messages.records import SubscriptionRecord, UserRecord
+from ...protocol.messages.records import MAX_KEPT_BYTES, USER_KEY, SubscriptionRecord, UserRecord
 from ...protocol.messages.scheduler import (
     ASK_ELSEWHERE,
     EXPIRED,
@@ -52,8 +52,6 @@ from .tracked_tasks import Gangs, TrackedTasks
 
 MAX_KEPT = 1_001_000
 """Limit on the records that an author may persist: one per instance of the largest batch at worst, plus a margin."""
-MAX_KEPT_BYTES = 1 << 20
-"""Size limit of a record that an author persists."""
 MAX_KEY_LENGTH = 255
 MAX_OUTCOME_LENGTH = 1_000
 TEARDOWN_RETRY_US = SECOND_US
@@ -61,7 +59,6 @@ MAX_TEARDOWN_RETRY_US = 16 * SECOND_US
 TEARDOWN_LIMIT_US = 10 * SECOND_US
 """How long `stop` waits for the master to confirm; then the run ends and the failover timeout applies. A hosted
 scheduler waits on, with growing pauses, since it would only be started again."""
-USER_KEY = "user/"
 LOOK_EVERY_US = 2 * SECOND_US
 """Interval at which the driver checks for timeouts, while anything is pending."""
 PARTS = (Requests, TrackedTasks, Gangs, OfferBook, Subscription, Absence)

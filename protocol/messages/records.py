@@ -18,6 +18,11 @@ from .values import (
     TaskReport,
 )
 
+USER_KEY = "user/"
+"""How the keys of the records that a framework's author persists begin."""
+MAX_KEPT_BYTES = 1 << 20
+"""Size limit of a record that a framework's author persists."""
+
 
 class Location(Value, frozen=True):
     """The location of a work directory: identifiers of the machine (hashed) and of the directory. Empty: unknown."""

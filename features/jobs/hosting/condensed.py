@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ....actors.framework_parts.driver import USER_KEY
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.jobs import Job
+from ....protocol.messages.records import USER_KEY
 from ..batch.records import LEFTOVERS
 from ..specs.former_defaults import NEW_DEFAULTS
 from .log import JobLog, chunks_of

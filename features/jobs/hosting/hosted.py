@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from ....actors.actor import SECOND_US, Actor, Context, Effect, Persist, Send, Stop, handles
 from ....actors.framework import Framework
-from ....actors.framework_parts.driver import USER_KEY, FrameworkActor
+from ....actors.framework_parts.driver import FrameworkActor
 from ....actors.framework_parts.subscription import SUBSCRIPTION
 from ....protocol.backoff import Backoff
 from ....protocol.errors import MesosActorError, Unavailable
@@ -38,7 +38,7 @@ from ....protocol.messages.jobs import (
     StopScheduler,
     WriteJob,
 )
-from ....protocol.messages.records import SubscriptionRecord, UserRecord
+from ....protocol.messages.records import USER_KEY, SubscriptionRecord, UserRecord
 from ....protocol.messages.scheduler import (
     Acknowledge,
     Decline,

@@ -9,10 +9,10 @@ from typing import Any
 import msgspec
 
 from ....actors.framework import Framework
-from ....actors.framework_parts.driver import MAX_KEPT_BYTES, USER_KEY
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import OperationId
 from ....protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_SUBMITTED_CHUNKS, JobKind, SubmitJob
+from ....protocol.messages.records import MAX_KEPT_BYTES, USER_KEY
 from ....protocol.messages.values import FrameworkInfo
 from .log import chunks_of
 

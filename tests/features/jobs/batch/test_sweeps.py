@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.framework_parts.driver import USER_KEY
 from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.protocol.messages.records import USER_KEY
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import cluster

@@ -129,7 +129,7 @@ def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
     """Whether the host of a success was there to tell of it when the next attempt was decided on."""
     troubles = facts.troubles(earlier.host, earlier.start_s, later.start_s)
     is_only_away = all(trouble.kind is TroubleKind.AWAY and not trouble.is_power_cut for trouble in troubles)
-    is_back = all(trouble.end_s < later.start_s for trouble in troubles)
+    is_back = all(trouble.end_s + facts.record.return_delay_s < later.start_s for trouble in troubles)
     away_s = sum(trouble.end_s - trouble.start_s for trouble in troubles)
     if facts.hosts[earlier.host].is_ephemeral and away_s >= REMOVAL_S:
         return False

@@ -68,6 +68,20 @@ def test_a_power_cut_explains_a_silent_witness() -> None:
     assert broken_promises([FIRST, "9 c1 alive", *SECOND], record) == []
 
 
+@pytest.mark.parametrize(
+    ("return_delay_s", "back_s", "is_broken"), [(0, 29.9, True), (0, 30.1, False), (10, 19.9, True), (10, 20.1, False)]
+)
+def test_a_success_is_not_repeated_once_its_host_has_returned(
+    return_delay_s: float, back_s: float, is_broken: bool
+) -> None:
+    record = one_batch()
+    record.return_delay_s = return_delay_s
+    record.troubles.append(Trouble(TroubleKind.AWAY, "a1", 2, back_s))
+    record.outage_window_s = 0
+
+    assert broken_promises([FIRST, "9 c1 end 0", *SECOND], record) == ["success-counts-once"] * is_broken
+
+
 def test_a_witness_records_a_signal_and_passes_it_on(tmp_path: Path) -> None:
     ledger = tmp_path / "ledger"
     env = {"MESOS_CONTAINER_ID": "c", "MESOS_FRAMEWORK_ID": "job", "MESOS_TASK_ID": "t.0", "MESOS_ACTOR_INDEX": "0"}

@@ -25,6 +25,7 @@ from .descriptors import reserved
 from .routing.own_host import bracketed, every_interface, listening_at
 from .routing.routes import Bridge, Route, Routes, split
 from .zap import ZAP_ADDRESS
+from .zmq_context import close_context
 from .zmq_links import is_dialable
 from .zmq_sockets import FRAMING_BYTES, MORE, NO_WAIT, Context, Monitor, Socket, is_readable, keep_alive
 
@@ -184,7 +185,7 @@ class LaneListener:
             self.endpoint = f"tcp://{bracketed(host)}:{_bind(router, host, ports)}"
         except OSError:
             self._connections.close()
-            self._context.destroy(linger=0)
+            close_context(self._context)
             raise
         self._handler = _Reader(handler, self._authenticate)
         self._router = _Reader(router, self._receive)
@@ -207,7 +208,7 @@ class LaneListener:
         self._connections.close()
         self._router.close()
         self._handler.close()
-        self._context.term()
+        close_context(self._context)
 
     def _receive(self, parts: list[zmq.Frame]) -> None:
         if parts[0].bytes != self._peer:
@@ -389,4 +390,4 @@ class LaneDialer:
         for name in list(self._links):
             self.hang_up(name)
         if self._context is not None:
-            self._context.term()
+            close_context(self._context)

@@ -45,6 +45,7 @@ from .settings import LISTENER_INTERVALS, TransportSettings
 from .tcp_progress import TcpProgress, read_progress
 from .transport import Deliver, LinkLost
 from .zap import Authenticator, Report, read_user_id
+from .zmq_context import close_context
 from .zmq_links import (
     DOES_NOT_READ,
     FRAME_TOO_FULL,
@@ -278,7 +279,7 @@ class ZmqTransport:
             self._close_dialled(link, self._settings.linger_ms)
         if self._state.listener is not None:
             self._state.listener.close(self._settings.linger_ms)
-        self._context.term()  # blocks until all is sent or the linger expires, so no port stays bound
+        close_context(self._context, self._settings.linger_ms)  # it waits, so that no port stays bound
 
     def _report_unless_closed(self, node: Node) -> None:
         if not self._closed:
@@ -459,7 +460,7 @@ class ZmqTransport:
             return False
         return True
 
-    def _try_next_key(self, link: PeerLink, dialled: Dialled) -> None:
+    def _try_next_key(self, link: PeerLink, dialled: Dialled, event: int) -> None:
         """After a failed handshake, dial with the next key. The last is retried once, after ZeroMQ's pause."""
         if self._ring is not None and self._ring.refresh():
             self._loop.call_soon(self._review_keys)
@@ -470,7 +471,10 @@ class ZmqTransport:
             dialled.close(0)  # an agent that has joined must connect by itself, and a new leader pings thousands
             link.dialled = None
         elif following == len(ways) and (dialled.failures == 1 or len(ways) <= 1):
-            self._state.count("handshakes_failed", node=link.node)
+            # A peer that dies in a handshake hangs up just like one with another key, but only once.
+            if link.has_tried_all_keys or event == zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL:
+                self._state.count("handshakes_failed", node=link.node)
+            link.has_tried_all_keys = True
         elif not dialled.up:
             dialled.close(0)
             if not self._dial(link, dialled.via, ways[following % len(ways)]):
@@ -518,7 +522,7 @@ class ZmqTransport:
                 self._loop.call_soon(self._review_keys)
             self._end_link(link, "not-admitted")  # ZeroMQ would not try again by itself
         elif event != zmq.EVENT_DISCONNECTED:
-            self._try_next_key(link, dialled)
+            self._try_next_key(link, dialled, event)
         elif dialled.up:
             self._loop.call_soon(self._on_dialled_ended, dialled)
 

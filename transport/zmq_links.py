@@ -177,6 +177,8 @@ class PeerLink(Struct, eq=False):
     watched: bool = False
     may_be_agent: bool = False
     """Whether the peer may be dialled with the agents' key. If it is, it gets only messages for an agent."""
+    has_tried_all_keys: bool = False
+    """Whether a handshake has failed with each key that the peer may have."""
     dialled: Dialled | None = None
     search: asyncio.TimerHandle | asyncio.Task[None] | None = None
     """The search for another route, while the outbound connection is not up."""

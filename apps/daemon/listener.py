@@ -121,9 +121,6 @@ class Listener:
         node = fields.get("node")
         if event not in KEY_TROUBLE or node not in self._unexplained:
             return
-        # A master that shuts down also breaks one handshake, so wait for the next failure.
-        if event == "handshakes_failed" and fields.get("count") == 1:
-            return
         self._unexplained.discard(node)
         level: Level = "error"
         text = self._key_advice()

@@ -25,6 +25,7 @@ from ...protocol.messages.raft import MasterList, WatchMasters
 from ...transport.codec import MAX_FRAME_BYTES, Batch, read_frame
 from ...transport.key_ring import KeyRing
 from ...transport.security import Keys
+from ...transport.zmq_context import close_context
 from . import Channel, Report
 
 if TYPE_CHECKING:
@@ -95,10 +96,11 @@ class BlockingChannel:
         """Links are opened by their first request."""
 
     async def close(self) -> None:
-        self._context.destroy(linger=0)
         if self._full:
             with self._full[0] as runner:
                 runner.run(self._full[1].close())
+        else:
+            close_context(self._context)
 
     async def sleep(self, seconds: float) -> None:
         if self._full:
@@ -127,7 +129,7 @@ class BlockingChannel:
 
         if len(_troubled) < MAX_ADDRESSES:
             _troubled.add(node)
-        self._context.destroy(linger=0)
+        close_context(self._context)
         runner = asyncio.Runner()
         channel = LoopedChannel(self._masters, self.keys, self._report)
         runner.run(channel.open())

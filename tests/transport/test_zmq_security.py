@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import select
+import socket
 from pathlib import Path
 
 import msgspec
@@ -14,6 +16,7 @@ from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.transport.codec import Batch
 from mesos_actor.transport.security import Keys, create_client_key, load_keys
 from mesos_actor.transport.settings import TransportSettings
+from tests.patience import PATIENCE_S
 from tests.transport.zmq_world import QUICK, ZmqEnd, ZmqWorld, cluster_keys
 
 pytestmark = pytest.mark.zmq
@@ -65,6 +68,38 @@ def test_a_client_without_encryption_never_reaches_an_actor(world: ZmqWorld, key
 @pytest.mark.slow
 def test_a_client_with_keys_does_not_speak_to_a_process_without(world: ZmqWorld, keys: Keys) -> None:
     refused(world, world.end(keys), world.listening(None))
+
+
+PATIENT = msgspec.structs.replace(QUICK, connect_timeout_ms=int(PATIENCE_S * 1_000))
+
+
+@pytest.mark.parametrize(("ours", "theirs"), [("a", "b"), ("a", ""), ("", "b")])
+def test_keys_that_do_not_match_are_reported(world: ZmqWorld, tmp_path: Path, ours: str, theirs: str) -> None:
+    client = world.end(cluster_keys(tmp_path / ours) if ours else None, settings=PATIENT)
+    master = world.listening(cluster_keys(tmp_path / theirs) if theirs else None)
+
+    client.send(address(master.node, "master"), Ping(Term(1)))
+
+    world.run_until(lambda: "handshakes_failed" in dict(client.reports))
+
+
+def test_masters_that_die_in_a_handshake_cast_no_doubt_on_the_key(world: ZmqWorld, keys: Keys) -> None:
+    client = world.end(keys, settings=PATIENT)
+
+    def break_one_handshake() -> None:
+        with socket.create_server(("127.0.0.1", 0)) as port:
+            node = Node(f"tcp://127.0.0.1:{port.getsockname()[1]}")
+            client.send(address(node, "master"), Ping(Term(1)))
+            world.run_until(lambda: any(select.select([port], [], [], 0)))
+            connection, _ = port.accept()
+        connection.close()
+        dialled = client.transport._links[node].dialled
+        world.run_until(lambda: dialled is not None and dialled.failures > 0)
+
+    for _ in range(3):
+        break_one_handshake()
+
+    assert "handshakes_failed" not in dict(client.reports)
 
 
 def test_security_off_makes_everybody_anonymous(world: ZmqWorld) -> None:

@@ -157,14 +157,13 @@ def test_a_key_that_a_master_does_not_share_is_explained_once(tmp_path: Path) ->
     process = host(tmp_path, masters="127.0.0.1:5050", role_as="agent", key_dir=str(tmp_path / "mine"))
     process.listener.log = log = MemoryLog()
     for event, node, count in (
-        ("handshakes_failed", "tcp://127.0.0.1:5050", 1),  # it may just have ended
         ("handshakes_failed", "tcp://10.9.9.9:1", 2),
         ("link_ended", "tcp://127.0.0.1:5050", 1),
     ):
         process.listener._on_report(event, {"node": node, "count": count})
     assert log.events("not_admitted") == []
 
-    for count in (2, 4, 8):
+    for count in (1, 2, 4, 8):
         process.listener._on_report("handshakes_failed", {"node": "tcp://127.0.0.1:5050", "count": count})
 
     (line,) = log.events("not_admitted")

@@ -190,7 +190,7 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     executor_registration_timeout_ms: int = 60_000
     executor_reregistration_timeout_ms: int = 60_000
     """A restarted agent kills an executor, such as an actor's process, that has not come back within this time
-    (Mesos: 2 s, which a busy host misses). The agent's other work does not wait for that executor."""
+    (Mesos: 2 s, which a busy host misses). A kill of that executor's tasks waits that long too; other work does not."""
     update_retry_ms: int = 10_000
     """The first retry interval of an unacknowledged update, then doubled (Mesos: 10 s)."""
     update_retry_max_ms: int = 600_000

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import chain, islice
 
-from msgspec import msgpack
+from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context, handles
@@ -31,7 +31,7 @@ from ...protocol.messages.containers import (
     SaveResults,
 )
 from ...protocol.messages.records import UserRecord
-from ...protocol.messages.values import FrameworkInfo, Status
+from ...protocol.messages.values import FrameworkInfo, Status, TaskReport
 from ...protocol.ownership import may_act_for
 from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
@@ -40,7 +40,9 @@ from ..jobs.batch.output_names import result_path
 from .upload import ENTRY_BYTES, Sandbox, Steps, Upload, normalize
 
 KEY_PREFIX = "results/"
-PROGRESS_KEY = "saved-logs"
+SAVED_PREFIX = "saved-results/"
+"""Marks a sandbox whose declared files are saved. Its shortened logs must not follow, and pass for all there is."""
+PROGRESS_KEY = "drain-progress"
 """Lists the sandboxes whose logs an unfinished drain has saved, so that a host that keeps crashing gets to the end."""
 MAX_PROGRESS = 10_000
 """The most sandboxes under PROGRESS_KEY. Further logs are saved again after a restart."""
@@ -58,6 +60,13 @@ MAX_UNSAVED = 200_000
 MAX_NAMED = 3
 
 
+class _Progress(Struct, frozen=True):
+    """The record under PROGRESS_KEY."""
+
+    drain_since_us: int
+    done: list[ContainerId]
+
+
 class Saver:
     """Runs one `Upload` at a time. It comes after `Accountant`."""
 
@@ -68,8 +77,11 @@ class Saver:
         #: The sandboxes whose declared files are not saved, oldest first; and why, for those that were refused.
         self._unsaved: dict[ContainerId, Sandbox] = {}
         self._problems: dict[ContainerId, str] = {}
-        #: The ended tasks whose logs need no upload any more.
+        #: The sandboxes under SAVED_PREFIX.
+        self._saved: set[ContainerId] = set()
+        #: The other ended tasks whose logs need no upload any more.
         self._done: set[ContainerId] = set()
+        self._drain_since_us = 0
         self._has_progress_record = False
         self._steps: Steps[None] | None = None
         self._upload = Upload()
@@ -96,8 +108,12 @@ class Saver:
             if key.startswith(KEY_PREFIX) and isinstance(record, UserRecord):
                 sandbox = msgpack.decode(record.data, type=Sandbox)
                 self._unsaved[sandbox.container_id] = sandbox
+            elif key.startswith(SAVED_PREFIX):
+                self._saved.add(ContainerId(key.removeprefix(SAVED_PREFIX)))
             elif key == PROGRESS_KEY and isinstance(record, UserRecord):
-                self._done = msgpack.decode(record.data, type=set[ContainerId])
+                progress = msgpack.decode(record.data, type=_Progress)
+                self._done = set(progress.done)
+                self._drain_since_us = progress.drain_since_us
                 self._has_progress_record = True
 
     @on_event("task_updated")
@@ -147,6 +163,9 @@ class Saver:
             self._problems.pop(container_id, None)
             if self._unsaved.pop(container_id, None) is not None:
                 ctx.persist(KEY_PREFIX + container_id, None)
+            if container_id in self._saved:
+                self._saved.remove(container_id)
+                ctx.persist(SAVED_PREFIX + container_id, None)
         if had_some and not self._unsaved:
             self._agent.send_pong(ctx)
 
@@ -168,18 +187,27 @@ class Saver:
     def _due_files(self) -> Iterator[Sandbox]:
         return (sandbox for name, sandbox in self._unsaved.items() if name not in self._problems)
 
-    def _due_logs(self) -> Iterator[Sandbox]:
+    def _ended_tasks(self) -> dict[ContainerId, TaskReport]:
         unacknowledged = (run.report() for run in self._workload.runs() if run.stream.terminal)
-        tasks = {task.container_id: task for task in chain(unacknowledged, reversed(self._workload.ended))}
+        return {task.container_id: task for task in chain(unacknowledged, reversed(self._workload.ended))}
+
+    def _due_logs(self) -> Iterator[Sandbox]:
+        tasks = self._ended_tasks()
         self._done.intersection_update(tasks)
         for name, task in tasks.items():
-            if name and not (name in self._done or name in self._unsaved or name in self._workload.containers):
+            has_declared = name in self._unsaved or name in self._saved
+            if name and not (has_declared or name in self._done or name in self._workload.containers):
                 yield Sandbox(task.framework_id, name, task.task_id, self._owner_of(task.framework_id))
 
     # -- when ----------------------------------------------------------------------------------------------------------
 
     @on_event("vacating")
     def vacate(self, ctx: Context, order: Vacate) -> None:
+        # The masters may have refused or dropped the logs of an earlier drain. An ephemeral host has no time to spare.
+        if order.since_us != self._drain_since_us and not self._agent.settings.ephemeral:
+            self._done.clear()
+        self._drain_since_us = order.since_us
+
         self._order = order
         if self._steps is None and ctx.now_us >= self._retry_at_us:
             self._problems.clear()
@@ -326,15 +354,20 @@ class Saver:
 
             if name in problems and name in self._unsaved:
                 self._problems[name] = problems[name]
+            elif sandbox.declared:
+                self.forget(ctx, (name,))
+                self._saved.add(name)
+                ctx.persist(SAVED_PREFIX + name, UserRecord(b""))
             else:
                 self._done.add(name)
-                if sandbox.declared:
-                    self.forget(ctx, (name,))
 
-        if len(self._done) > 2 * self._workload.ended.limit + self._workload.run_count:
-            self._done.intersection_update(task.container_id for task in self._workload.ended)
+        if len(self._done) + len(self._saved) > 2 * self._workload.ended.limit + self._workload.run_count:
+            tasks = self._ended_tasks()
+            self._done.intersection_update(tasks)
+            self.forget(ctx, sorted(self._saved.difference(tasks, self._unsaved)))
         if self._order is not None:
-            ctx.persist(PROGRESS_KEY, UserRecord(msgpack.encode(sorted(self._done)[:MAX_PROGRESS])))
+            progress = _Progress(self._drain_since_us, sorted(self._done)[:MAX_PROGRESS])
+            ctx.persist(PROGRESS_KEY, UserRecord(msgpack.encode(progress)))
             self._has_progress_record = True
 
         self._retry_at_us = ctx.now_us + RETRY_US

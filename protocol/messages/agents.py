@@ -209,6 +209,8 @@ class Vacate(Message, frozen=True):
     """The time until the drain's deadline."""
     emptied_us: int = 0
     """When the leader found the agent empty; 0: it is not."""
+    since_us: int = 0
+    """When the drain was ordered, which tells one drain from the next."""
 
 
 class UpdateAccess(Message, frozen=True):

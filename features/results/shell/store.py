@@ -86,8 +86,12 @@ class ResultStore:
         answer = piece.answer
         key = (piece.path, isinstance(answer, FileData), min(piece.position, MAX_POSITION))
         known = self._db.execute(_SANDBOX, name).fetchone()
-        if known and self._db.execute(f"SELECT 1 {_PIECES} AND position = ?", (known[0], *key)).fetchone():
-            return ""
+        if known:
+            sandbox, _, _, has_declared = known
+            if has_declared and not piece.has_declared:
+                return ""  # the end of a shortened log would hide the middle of the whole one
+            if self._db.execute(f"SELECT 1 {_PIECES} AND position = ?", (sandbox, *key)).fetchone():
+                return ""
 
         encoded = msgpack.encode(answer)
         size_bytes = ROW_BYTES + len(piece.path) + len(encoded)

@@ -20,7 +20,7 @@ from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.testing import Chances, InvariantViolation, SeededPlan, SimCluster, cluster
 from tests.features.jobs.job_cluster import answer_to, ask, data_of, outcome, rows, submit
-from tests.simulation.cluster.drain_scene import drain, fail_over, load
+from tests.simulation.cluster.drain_scene import drain, fail_over, load, uncordon
 
 CONTENT = bytes(range(251)) * 3_000
 ID = OperationId("id")
@@ -36,9 +36,9 @@ def batch(sim: SimCluster, command: list[str], **fields: Any) -> FrameworkId:
     )
 
 
-def leave_results(sim: SimCluster) -> list[Any]:
+def leave_results(sim: SimCluster, **fields: Any) -> list[Any]:
     """Run two tasks that declare a file each, and return their rows."""
-    job = batch(sim, ["sleep", "2"], instances=2, output_files=["r%2a=/out/%a"])
+    job = batch(sim, ["sleep", "2"], instances=2, output_files=["r%2a=/out/%a"], **fields)
     sim.until(lambda: sum(load(sim)) == 2)
     for files in sim.agents[0].survivors.files.values():
         files.update(r00=CONTENT, r01=CONTENT, stdout=CONTENT)
@@ -146,6 +146,73 @@ def test_a_host_that_keeps_crashing_gets_to_the_end_of_its_logs(
 
     assert len(uploads) == 1
     assert [read(sim, task, "stderr") for task in tasks] == [b""] * 4
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("is_first_cut_short", [False, True])
+def test_a_later_drain_saves_the_logs_that_the_masters_have_dropped(
+    monkeypatch: pytest.MonkeyPatch, is_first_cut_short: bool, restarts: bool
+) -> None:
+    monkeypatch.setattr(port, "PRUNE_US", 10_000_000)
+    sim = cluster(1, master={"results_max_age_ms": 60_000})
+    assert outcome(sim, batch(sim, ["true"])) == "finished"
+    (task,) = rows(sim, "tasks")
+    if is_first_cut_short:
+        batch(sim, ["sleep", "100"])
+        sim.until(lambda: load(sim) == [1])
+    drain(sim, deadline_ms=600_000)
+    sim.run(10)
+    assert read(sim, task, "stderr") == b""
+
+    uncordon(sim)
+    if restarts:
+        sim.agents[0].crash(machine=False)
+        sim.agents[0].start()
+    sim.run(100)
+    assert read(sim, task, "stderr") == NOT_SAVED
+    drain(sim, mark_gone=True)
+    until_gone(sim)
+
+    assert read(sim, task, "stderr") == b""
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_later_drain_sends_no_shortened_log_after_the_whole_output(restarts: bool) -> None:
+    """A master that has missed the first drain would take the shortened log for all there is."""
+    sim = cluster(1)
+    first, _ = leave_results(sim, stdout="/out/%a.log")
+    drain(sim)
+    sim.run(40)
+    uncordon(sim)
+    if restarts:
+        sim.agents[0].crash(machine=False)
+        sim.agents[0].start()
+    uploads: list[Message] = []
+    sim.world.listen(SaveResults, lambda _, message: uploads.append(message))
+
+    drain(sim, mark_gone=True)
+    until_gone(sim)
+
+    assert len(read(sim, first, "stdout")) == len(CONTENT)
+    assert read(sim, first, "r00") == CONTENT
+    assert not uploads
+
+
+def test_whole_output_stays_whole_if_its_agent_has_forgotten_saving_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As after a drain under 0.4.0."""
+    sim = cluster(1)
+    first, _ = leave_results(sim, stdout="/out/%a.log")
+    drain(sim)
+    sim.run(40)
+    uncordon(sim)
+    monkeypatch.setattr(saver, "SAVED_PREFIX", "another/")
+    sim.agents[0].crash(machine=False)
+    sim.agents[0].start()
+
+    drain(sim, mark_gone=True)
+    until_gone(sim)
+
+    assert read(sim, first, "stdout") == CONTENT
 
 
 def test_a_leader_that_confirms_by_itself_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -398,6 +398,13 @@ class AgentEntry(msgspec.Struct, eq=False):
         return None if self.cordon is None else self.cordon.drain
 
     @property
+    def drain_since_us(self) -> int:
+        """When the drain in effect was ordered, or for a machine that is down, the start of its maintenance."""
+        if self.down and self.unavailability is not None:
+            return self.unavailability.start_ns // 1_000
+        return 0 if self.cordon is None else self.cordon.since_us
+
+    @property
     def deadline_us(self) -> int:
         """When the drain in effect starts to kill tasks."""
         if self.down or self.cordon is None or self.cordon.drain is None:

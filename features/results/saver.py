@@ -41,7 +41,7 @@ from .upload import ENTRY_BYTES, Sandbox, Steps, Upload, normalize
 
 KEY_PREFIX = "results/"
 SAVED_PREFIX = "saved-results/"
-"""Marks a sandbox whose declared files are saved. Its shortened logs must not follow, and pass for all there is."""
+"""For a sandbox whose declared files are saved. A later drain saves the files again, and not just shortened logs."""
 PROGRESS_KEY = "drain-progress"
 """Lists the sandboxes whose logs an unfinished drain has saved, so that a host that keeps crashing gets to the end."""
 MAX_PROGRESS = 10_000
@@ -58,6 +58,13 @@ HISTORY_PATIENCE_US = 30 * SECOND_US
 MAX_UNSAVED = 200_000
 """The sandboxes with declared files that are remembered. Beyond that the oldest is forgotten, with a warning."""
 MAX_NAMED = 3
+
+
+class _Saved(Struct, frozen=True, array_like=True):
+    """A record under SAVED_PREFIX."""
+
+    sandbox: Sandbox
+    drain_since_us: int
 
 
 class _Progress(Struct, frozen=True):
@@ -77,8 +84,7 @@ class Saver:
         #: The sandboxes whose declared files are not saved, oldest first; and why, for those that were refused.
         self._unsaved: dict[ContainerId, Sandbox] = {}
         self._problems: dict[ContainerId, str] = {}
-        #: The sandboxes under SAVED_PREFIX.
-        self._saved: set[ContainerId] = set()
+        self._saved: dict[ContainerId, _Saved] = {}
         #: The other ended tasks whose logs need no upload any more.
         self._done: set[ContainerId] = set()
         self._drain_since_us = 0
@@ -108,8 +114,9 @@ class Saver:
             if key.startswith(KEY_PREFIX) and isinstance(record, UserRecord):
                 sandbox = msgpack.decode(record.data, type=Sandbox)
                 self._unsaved[sandbox.container_id] = sandbox
-            elif key.startswith(SAVED_PREFIX):
-                self._saved.add(ContainerId(key.removeprefix(SAVED_PREFIX)))
+            elif key.startswith(SAVED_PREFIX) and isinstance(record, UserRecord):
+                saved = msgpack.decode(record.data, type=_Saved)
+                self._saved[saved.sandbox.container_id] = saved
             elif key == PROGRESS_KEY and isinstance(record, UserRecord):
                 progress = msgpack.decode(record.data, type=_Progress)
                 self._done = set(progress.done)
@@ -143,14 +150,32 @@ class Saver:
             return
 
         sandbox = Sandbox(run.framework_id, run.container_id, task_id, self._owner_of(run.framework_id), tuple(paths))
-        self._unsaved[run.container_id] = sandbox
-        ctx.persist(KEY_PREFIX + run.container_id, UserRecord(msgpack.encode(sandbox)))
+        self._mark_unsaved(ctx, sandbox)
+
+    def _mark_unsaved(self, ctx: Context, sandbox: Sandbox) -> None:
+        self._unsaved[sandbox.container_id] = sandbox
+        ctx.persist(KEY_PREFIX + sandbox.container_id, UserRecord(msgpack.encode(sandbox)))
         if len(self._unsaved) == 1:
             self._agent.send_pong(ctx)
         elif len(self._unsaved) > MAX_UNSAVED:
             oldest = list(islice(self._unsaved, MAX_UNSAVED // 100))
             ctx.warn("results_forgotten", tasks=len(oldest), text="a drain will not save the oldest output files")
             self.forget(ctx, oldest)
+
+    def _mark_saved(self, ctx: Context, sandbox: Sandbox) -> None:
+        name = sandbox.container_id
+        self.forget(ctx, (name,))
+        self._saved[name] = _Saved(sandbox, self._drain_since_us)
+        ctx.persist(SAVED_PREFIX + name, UserRecord(msgpack.encode(self._saved[name])))
+        if len(self._saved) > MAX_UNSAVED:
+            self.forget(ctx, list(islice(self._saved, MAX_UNSAVED // 100)))
+
+    def _requeue_saved(self, ctx: Context) -> None:
+        """Make one round of an earlier drain's files due again, since the masters keep files only for a time."""
+        earlier = (saved.sandbox for saved in self._saved.values() if saved.drain_since_us != self._drain_since_us)
+        for sandbox in list(islice(earlier, ROUND_SANDBOXES)):
+            self.forget(ctx, (sandbox.container_id,))
+            self._mark_unsaved(ctx, sandbox)
 
     def _owner_of(self, framework_id: FrameworkId) -> FrameworkInfo:
         info = self._workload.sandbox_owner(framework_id)
@@ -163,8 +188,7 @@ class Saver:
             self._problems.pop(container_id, None)
             if self._unsaved.pop(container_id, None) is not None:
                 ctx.persist(KEY_PREFIX + container_id, None)
-            if container_id in self._saved:
-                self._saved.remove(container_id)
+            if self._saved.pop(container_id, None) is not None:
                 ctx.persist(SAVED_PREFIX + container_id, None)
         if had_some and not self._unsaved:
             self._agent.send_pong(ctx)
@@ -218,6 +242,8 @@ class Saver:
         if self._steps is not None:
             return
         if self._order is not None:
+            if not (self._agent.settings.ephemeral or any(self._due_files())):
+                self._requeue_saved(ctx)
             has_begun = self._begin_round(ctx, chain(self._due_files(), self._due_logs()))
             if not has_begun:
                 self._answer(ctx, self._order)
@@ -354,17 +380,13 @@ class Saver:
 
             if name in problems and name in self._unsaved:
                 self._problems[name] = problems[name]
-            elif sandbox.declared:
-                self.forget(ctx, (name,))
-                self._saved.add(name)
-                ctx.persist(SAVED_PREFIX + name, UserRecord(b""))
+            elif sandbox.declared and name in self._unsaved:
+                self._mark_saved(ctx, self._unsaved[name])
             else:
                 self._done.add(name)
 
-        if len(self._done) + len(self._saved) > 2 * self._workload.ended.limit + self._workload.run_count:
-            tasks = self._ended_tasks()
-            self._done.intersection_update(tasks)
-            self.forget(ctx, sorted(self._saved.difference(tasks, self._unsaved)))
+        if len(self._done) > 2 * self._workload.ended.limit + self._workload.run_count:
+            self._done.intersection_update(self._ended_tasks())
         if self._order is not None:
             progress = _Progress(self._drain_since_us, sorted(self._done)[:MAX_PROGRESS])
             ctx.persist(PROGRESS_KEY, UserRecord(msgpack.encode(progress)))

@@ -210,7 +210,7 @@ class Vacate(Message, frozen=True):
     emptied_us: int = 0
     """When the leader found the agent empty; 0: it is not."""
     since_us: int = 0
-    """When the drain was ordered, which tells one drain from the next."""
+    """When the drain was ordered or planned for, which tells one drain from the next."""
 
 
 class UpdateAccess(Message, frozen=True):

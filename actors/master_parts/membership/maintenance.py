@@ -140,8 +140,7 @@ class Drains(TermPart):
             self._set_drained(ctx, agent, is_drained=is_empty)
         if agent.saves_results and (agent.save_problem or not agent.drained):
             left_ms = max(0, agent.deadline_us - ctx.now_us) // 1_000
-            since_us = agent.cordon.since_us if agent.cordon is not None else 0
-            ctx.send(agent.address, Vacate(self.term.number, left_ms, agent.emptied_us, since_us))
+            ctx.send(agent.address, Vacate(self.term.number, left_ms, agent.emptied_us, agent.drain_since_us))
 
     @handles(Vacated, sender=Sender.AGENT)
     def on_vacated(self, ctx: Context, agent: AgentEntry, message: Vacated) -> None:

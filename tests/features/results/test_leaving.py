@@ -150,13 +150,15 @@ def test_a_host_that_keeps_crashing_gets_to_the_end_of_its_logs(
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("is_first_cut_short", [False, True])
-def test_a_later_drain_saves_the_logs_that_the_masters_have_dropped(
+def test_a_later_drain_saves_what_the_masters_have_dropped(
     monkeypatch: pytest.MonkeyPatch, is_first_cut_short: bool, restarts: bool
 ) -> None:
     monkeypatch.setattr(port, "PRUNE_US", 10_000_000)
+    monkeypatch.setattr(saver, "ROUND_SANDBOXES", 1)
     sim = cluster(1, master={"results_max_age_ms": 60_000})
     assert outcome(sim, batch(sim, ["true"])) == "finished"
     (task,) = rows(sim, "tasks")
+    with_files = [row for row in leave_results(sim) if row["framework_id"] != task["framework_id"]]
     if is_first_cut_short:
         batch(sim, ["sleep", "100"])
         sim.until(lambda: load(sim) == [1])
@@ -174,6 +176,7 @@ def test_a_later_drain_saves_the_logs_that_the_masters_have_dropped(
     until_gone(sim)
 
     assert read(sim, task, "stderr") == b""
+    assert [read(sim, row, f"r0{index}") for index, row in enumerate(with_files)] == [CONTENT] * 2
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -187,7 +190,7 @@ def test_a_later_drain_sends_no_shortened_log_after_the_whole_output(restarts: b
     if restarts:
         sim.agents[0].crash(machine=False)
         sim.agents[0].start()
-    uploads: list[Message] = []
+    uploads: list[SaveResults] = []
     sim.world.listen(SaveResults, lambda _, message: uploads.append(message))
 
     drain(sim, mark_gone=True)
@@ -195,7 +198,7 @@ def test_a_later_drain_sends_no_shortened_log_after_the_whole_output(restarts: b
 
     assert len(read(sim, first, "stdout")) == len(CONTENT)
     assert read(sim, first, "r00") == CONTENT
-    assert not uploads
+    assert {piece.has_declared for upload in uploads for piece in upload.pieces} == {True}
 
 
 def test_whole_output_stays_whole_if_its_agent_has_forgotten_saving_it(monkeypatch: pytest.MonkeyPatch) -> None:

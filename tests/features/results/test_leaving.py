@@ -190,7 +190,7 @@ def test_a_later_drain_sends_no_shortened_log_after_the_whole_output(restarts: b
     if restarts:
         sim.agents[0].crash(machine=False)
         sim.agents[0].start()
-    uploads: list[SaveResults] = []
+    uploads: list[Any] = []
     sim.world.listen(SaveResults, lambda _, message: uploads.append(message))
 
     drain(sim, mark_gone=True)

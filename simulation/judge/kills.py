@@ -104,7 +104,7 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
 
     warning_s = seconds(shape.warn_before) if isinstance(shape, Group) else NEVER  # a service moves at once
     later = [other for other in facts.attempts[facts.instance_of[process]] if other.start_s > process.start_s]
-    is_replaced = any(other.start_s < process.end_s for other in later)
+    is_replaced = any(other.start_s < process.end_s or other.launched_s < time_s for other in later)
     for cordon in facts.cordons(host.name, process.start_s, time_s):
         is_due = cordon.deadline_s < NEVER and (cordon.deadline_s - warning_s <= time_s or facts.has_wrong_clock())
         if is_due and (cause := _cause_in_drain(facts, process, later)):

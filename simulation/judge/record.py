@@ -68,6 +68,8 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
     ports: tuple[int, ...] = ()
     volumes: Mapping[str, str] = {}
     """`ROLE/ID` of each of its persistent volumes -> a name that only this directory has in the whole cluster."""
+    launched_s: float = NEVER
+    """When the leader accepted its launch, if that is known. A real host may start the command seconds later."""
     start_s: float
     ordered_s: float = NEVER
     """When its kill was decided, which may be well before the signal."""

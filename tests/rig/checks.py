@@ -16,7 +16,7 @@ from mesos_actor.simulation.judge.record import (
 )
 from mesos_actor.simulation.judge.verdict import judge
 from tests.rig.leaders import Lead, terms_with_two_leaders
-from tests.rig.ledger import HistoryRow, add_history, add_pulls, read_ledger
+from tests.rig.ledger import HistoryRow, add_history, add_launches, add_pulls, read_ledger
 from tests.rig.nodes import program
 from tests.rig.premises import Premises
 
@@ -40,6 +40,7 @@ def complete_record(premises: Premises) -> Record:
     rows = premises.operator.rows(f"history --limit 0 --since {premises.start_time}")
     history = msgspec.convert(rows, list[HistoryRow])
     add_history(record, history, premises.rented_names)
+    add_launches(record, history)
     add_pulls(record, history, premises.rented_names)
     return record
 

@@ -42,6 +42,7 @@ class HistoryRow(msgspec.Struct, frozen=True):
     ended_us: int
     cpus_milli: int
     message: str = ""
+    accepted_us: int = 0
 
 
 def count_effects(ledger: str) -> Counter[str]:
@@ -145,6 +146,14 @@ def add_history(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[
                 process.ended_by = _read_killer(row.message)
 
     record.processes.sort(key=lambda process: process.start_s)
+
+
+def add_launches(record: Record, rows: Iterable[HistoryRow]) -> None:
+    """Add when the leader accepted each launch. A host that was just cut off starts the witness only seconds later."""
+    times_us = {(row.framework_id, row.task_id): row.accepted_us for row in rows}
+    for process in record.processes:
+        if accepted_us := times_us.get((process.job_id, process.task_id)):
+            process.launched_s = accepted_us / 1e6 - record.epoch_s
 
 
 def add_pulls(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[str, str]) -> None:

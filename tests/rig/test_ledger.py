@@ -12,7 +12,7 @@ import pytest
 from mesos_actor.simulation.judge.files import read_file
 from mesos_actor.simulation.judge.record import Host, Job, Record, Trouble, TroubleKind, Version
 from mesos_actor.simulation.judge.verdict import judge
-from tests.rig.ledger import HistoryRow, add_pulls, read_ledger
+from tests.rig.ledger import HistoryRow, add_launches, add_pulls, read_ledger
 
 FIRST = "1 c1 start a1 job t.0 0"
 SECOND = ["30 c2 start a1 job t.0 0", "39 c2 end 0"]
@@ -80,6 +80,19 @@ def test_a_success_is_not_repeated_once_its_host_has_returned(
     record.outage_window_s = 0
 
     assert broken_promises([FIRST, "9 c1 end 0", *SECOND], record) == ["success-counts-once"] * is_broken
+
+
+@pytest.mark.parametrize(("accepted_s", "promises"), [(27, []), (29, ["kills-have-causes"])])
+def test_a_returned_task_is_killed_only_after_its_replacements_launch(accepted_s: int, promises: list[str]) -> None:
+    record = one_batch()
+    record.troubles.append(Trouble(TroubleKind.AWAY, "a1", 2, 27))
+    record.outage_window_s = 0
+    lines = [FIRST, "28 c1 signal", "28 c1 end -15", "30 c2 start a1 job t.0.1 0", "39 c2 end 0"]
+    record.processes = read_ledger(lines, record)
+
+    add_launches(record, [HistoryRow("job", "t.0.1", "a1", 0, 0, 0, 1_000, accepted_us=accepted_s * 10**6)])
+
+    assert [breach.promise for breach in judge(record)] == promises
 
 
 def test_a_witness_records_a_signal_and_passes_it_on(tmp_path: Path) -> None:

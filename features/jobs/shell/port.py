@@ -59,7 +59,7 @@ class SchedulersPort:
         self._zygote = zygote
         self._executed: subprocess.Popen[bytes] | None = None
         self._transport = transport
-        self._log_style = log_style
+        self._log_style: LogStyle = log_style
         self._children: dict[str, _Child] = {}
 
     def start(self, outlet: Outlet) -> None:

@@ -6,7 +6,7 @@ The program knows nothing of the cluster, and syncs nothing. On one kind of CPU,
 import sys
 from pathlib import Path
 
-import torch
+import torch  # pyright: ignore[reportMissingImports]  # only the image has it
 from model import CONTEXT_BYTES, make_model
 
 STEPS = 200

@@ -17,7 +17,15 @@ import msgspec
 from msgspec.structs import replace
 
 from ...protocol.ids import Address, ContainerId, local
-from ...protocol.messages.containers import ContainersRecovered, FilesSynced, RecoveredContainer, SyncFiles
+from ...protocol.messages.containers import (
+    STREAMS,
+    ContainerExited,
+    ContainersRecovered,
+    FilesSynced,
+    RecoveredContainer,
+    SyncFiles,
+    SyncOutput,
+)
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
 from ..actor import SECOND_US, Context, handles
@@ -44,6 +52,16 @@ def unsynced_outcome(error: str) -> TaskOutcome:
     """Return the outcome of a success whose sync has failed. That is the host's fault, so it counts as a lost host."""
     text = f"The task succeeded, but its files could not be written to disk: {error}"
     return TaskOutcome(TaskState.FAILED, Reason.EXIT_STATUS_UNKNOWN, text)
+
+
+def sync_output(ctx: Context, run: TaskRun, exited: ContainerExited) -> None:
+    """Have the output of a task without success written to disk, since the output tells what has gone wrong.
+
+    The task's end does not wait for that: a slow disk must not hold up a retry or a preemption.
+    """
+    is_silent = exited.statistics is not None and len(exited.statistics.empty_streams) == len(STREAMS)
+    if not is_silent:
+        ctx.send_at_once(SYNC, SyncOutput(run.framework_id, run.container_id))
 
 
 class _Sync(msgspec.Struct, eq=False):

@@ -41,7 +41,7 @@ from ..settings import AgentSettings
 from ..task_ports import unchecked_port
 from .agent_resources import AgentResources
 from .executors import Executors
-from .file_syncs import FileSyncs, unsynced_outcome
+from .file_syncs import FileSyncs, sync_output, unsynced_outcome
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -572,6 +572,8 @@ class Tasks:
                 killed = True
                 entry.killed_by = DRAIN
             outcome = exit_outcome(message, killed, started, overdue)
+            if started and outcome.state is not TaskState.FINISHED:
+                sync_output(ctx, entry, message)
             if outcome.state is TaskState.FINISHED and not message.has_left_nothing:
                 self._finish_after_sync(ctx, entry, outcome)
             else:

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, Principal
 from ...protocol.messages.base import Message
-from ...protocol.messages.containers import FilesSynced, SyncFiles
+from ...protocol.messages.containers import FilesSynced, SyncFiles, SyncOutput
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 from ..confinement import syscalls
@@ -31,7 +31,7 @@ from ..pipeline.threads import Threads
 from ..pipeline.volumes import directory_of
 from .space import sync_file_system
 
-ACCEPTS: Mapping[type[Message], Sender] = {SyncFiles: Sender.PORT}
+ACCEPTS: Mapping[type[Message], Sender] = {SyncFiles: Sender.PORT, SyncOutput: Sender.PORT}
 THREADS_PER_JOB = 32
 MAX_OPEN_FILES = 64
 """The files of one request whose writes are begun before the first is waited for."""
@@ -40,6 +40,9 @@ MAX_SYNCED_FILES = 20_000
 """For a deeper tree, or more changed files, syncing the whole file system is the quicker way."""
 MAX_REMEMBERED = 1_000
 """The directories whose last sync is known. Any other has all its files synced."""
+OUTPUT_QUEUE = "output"
+MAX_WAITING_OUTPUTS = 1_000
+"""Beyond this, a warning says that a task's output is left to the kernel, which writes within about 30 s."""
 LONGEST_WRITE_S = 60.0
 """A file gets its time when a write begins, so it may have changed for this long after that time."""
 
@@ -86,6 +89,10 @@ class _TreeSync:
                 syscalls.begin_writeback(descriptor)
             self.add(descriptor)
 
+    def add_parents(self, path: Path, count: int) -> None:
+        for parent in path.parents[:count]:
+            self.add(os.open(parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
+
     def add(self, descriptor: int) -> None:
         """Take over an open file or directory."""
         self._open.append(descriptor)
@@ -119,13 +126,25 @@ def sync_tree(top: Path, changed_since_s: float, parents: int = 0, without: Coll
         with contextlib.closing(_TreeSync(changed_since_s)) as tree:
             with closed_after(os.open(top, _OPEN | os.O_DIRECTORY)) as directory:
                 tree.add_tree(directory, without=without)
-            for parent in top.parents[:parents]:
-                tree.add(os.open(parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
+            tree.add_parents(top, parents)
             tree.wait()
     except OSError as error:
         if error.errno not in _NOT_WALKABLE:
             raise
         sync_file_system(top.parent)
+
+
+def sync_streams(sandbox: Path) -> None:
+    """Write a sandbox's standard output and error to disk, and the way to them. Raises OSError."""
+    with contextlib.closing(_TreeSync(0)) as tree:
+        with closed_after(os.open(sandbox, _OPEN | os.O_DIRECTORY)) as directory:
+            for stream in STREAMS:
+                with contextlib.suppress(FileNotFoundError):  # the task may have removed or replaced it
+                    if stat.S_ISREG(os.lstat(stream, dir_fd=directory).st_mode):
+                        tree.add(open_inside(directory, stream, _OPEN))
+            tree.add(os.dup(directory))
+        tree.add_parents(sandbox, 2)
+        tree.wait()
 
 
 class _Moment(NamedTuple):
@@ -136,7 +155,7 @@ class _Moment(NamedTuple):
 
 
 class SyncPort:
-    """Answers each SyncFiles. The agent's number of containers bounds the waiting requests."""
+    """Answers each SyncFiles. The agent's number of containers bounds those that wait. Also serves SyncOutput."""
 
     def __init__(self, work_dir: Path) -> None:
         self._work_dir = work_dir.absolute()
@@ -148,8 +167,11 @@ class SyncPort:
         self._threads = Threads(THREADS_PER_JOB, "sync")
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        if not (may_send(ACCEPTS, principal, message) and isinstance(message, SyncFiles)):
+        if not (may_send(ACCEPTS, principal, message) and isinstance(message, SyncFiles | SyncOutput)):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+            return
+        if isinstance(message, SyncOutput):
+            self._queue_output(message)
             return
 
         began = _Moment(time.time(), time.monotonic())
@@ -159,6 +181,26 @@ class SyncPort:
     def close(self) -> None:
         """Drop the waiting requests, which the next agent makes again."""
         self._threads.close()
+
+    def _queue_output(self, request: SyncOutput) -> None:
+        def report(error: str) -> None:
+            if error:
+                self._outlet.log("output_not_synced", "warning", container=request.container_id, text=error)
+
+        if self._threads.unfinished(OUTPUT_QUEUE) < MAX_WAITING_OUTPUTS:
+            self._threads.run(partial(self._sync_output, request), report, OUTPUT_QUEUE)
+        else:
+            report("too many tasks' output waits for the disk")
+
+    def _sync_output(self, request: SyncOutput) -> str:
+        """Return an error, or nothing. Runs on a thread. Rotated output was synced when it was rotated."""
+        try:
+            sync_streams(Path(sandbox_of(self._work_dir, request.framework_id, request.container_id)))
+        except FileNotFoundError:
+            return ""  # an empty sandbox is removed at once
+        except (InvalidInput, OSError) as error:
+            return str(error)
+        return ""
 
     def _sync(self, request: SyncFiles) -> list[Path] | str:
         """Return the directories that are on disk now, or an error. Runs on a thread."""

@@ -662,6 +662,13 @@ class SyncFiles(Message, frozen=True):
     volumes: tuple[VolumeDirectory, ...] = ()
 
 
+class SyncOutput(Message, frozen=True):
+    """Write a container's standard output and error to disk. There is no answer."""
+
+    framework_id: FrameworkId
+    container_id: ContainerId
+
+
 class FilesSynced(Message, frozen=True):
     """All that was written before the request is on disk, unless there is an `error`."""
 

@@ -50,6 +50,7 @@ from ...protocol.messages.containers import (
     ReportCondition,
     RoomMade,
     SyncFiles,
+    SyncOutput,
     UpdateContainer,
     Usage,
     WriteFile,
@@ -677,6 +678,8 @@ class FakeSync:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, SyncFiles) and principal == LOCAL:
             self._outlet.call_later(self._survivors.file_sync_us, lambda: self._sync(sender, message))
+        elif isinstance(message, SyncOutput) and principal == LOCAL:
+            return  # nothing waits for it, so the simulator takes the worst case: a power cut comes first
         else:
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
 

@@ -40,6 +40,7 @@ from mesos_actor.protocol.messages.containers import (
     FilesSynced,
     LaunchContainer,
     SyncFiles,
+    SyncOutput,
 )
 from mesos_actor.protocol.messages.executors import (
     ExecutorUpdate,
@@ -70,8 +71,10 @@ def answer_syncs(agent: Agent, ctx: Context) -> None:
     """Replace each SyncFiles among the effects by what follows from its answer."""
     while syncs := [effect for effect in ctx.effects if isinstance(effect, SendAtOnce) and effect.to == SYNC]:
         request = syncs[0].message
-        assert isinstance(request, SyncFiles)
         ctx.effects.remove(syncs[0])
+        if isinstance(request, SyncOutput):  # it has no answer
+            continue
+        assert isinstance(request, SyncFiles)
         ctx.principal = Principal("local")
         agent.on_message(ctx, SYNC, FilesSynced(request.number, request.container_id))
 

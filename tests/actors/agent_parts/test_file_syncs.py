@@ -17,6 +17,7 @@ from mesos_actor.protocol.messages.containers import (
     LaunchContainer,
     RecoveredContainer,
     SyncFiles,
+    SyncOutput,
 )
 from mesos_actor.protocol.messages.executors import ExecutorAcknowledged, ExecutorUpdate, RegisterExecutor
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, Update
@@ -62,6 +63,16 @@ def test_a_task_that_has_left_nothing_does_not_wait(bench: Bench) -> None:
     exited = ContainerExited(started(bench), 0, has_left_nothing=True)
 
     assert states(bench.port(exited)) == [("a", TaskState.FINISHED)]
+
+
+@pytest.mark.parametrize(("killed", "state"), [(False, TaskState.FAILED), (True, TaskState.KILLED)])
+def test_any_other_end_has_its_output_synced_and_does_not_wait(bench: Bench, killed: bool, state: TaskState) -> None:
+    container = started(bench)
+
+    sent = bench.port(ContainerExited(container, 1, killed=killed))
+
+    assert SyncOutput(F, container) in sent
+    assert states(sent) == [("a", state)]
 
 
 def test_a_failed_sync_counts_as_a_lost_host(bench: Bench) -> None:

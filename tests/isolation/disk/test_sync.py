@@ -18,7 +18,7 @@ from mesos_actor.isolation.empty_sandboxes import find_tombstone, remove_empty
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import FilesSynced, SyncFiles
+from mesos_actor.protocol.messages.containers import FilesSynced, SyncFiles, SyncOutput
 from mesos_actor.protocol.messages.operations import VolumeDirectory
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.runtime.loop import Runtime
@@ -43,7 +43,7 @@ class Agent:
     def close(self) -> None:
         """It holds nothing."""
 
-    async def first_answer(self, work_dir: Path, requests: tuple[SyncFiles, ...]) -> Message:
+    async def first_answer(self, work_dir: Path, requests: tuple[Message, ...]) -> Message:
         runtime = Runtime()
         runtime.add_port("sync", sync.SyncPort(work_dir))
         runtime.add_port("agent", self)
@@ -53,7 +53,7 @@ class Agent:
             return await self._answers.get()
 
 
-def first_answer(work_dir: Path, *requests: SyncFiles) -> Message:
+def first_answer(work_dir: Path, *requests: Message) -> Message:
     return asyncio.run(Agent().first_answer(work_dir, requests))
 
 
@@ -108,6 +108,23 @@ def test_a_tasks_files_outlive_a_power_cut_and_a_neighbours_are_not_waited_for(d
 
     assert answer == FilesSynced(1, TASK)
     assert whole_after_power_cut(disk) == own
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("streams", [("stdout", "stderr"), ("stderr",)])
+def test_a_failed_tasks_output_outlives_a_power_cut(
+    disk: Path, monkeypatch: pytest.MonkeyPatch, streams: tuple[str, ...]
+) -> None:
+    output = {f"sandboxes/job/task/{stream}" for stream in streams}
+    for path in (*output, "sandboxes/job/task/checkpoint"):
+        write(disk / path)
+    # On one thread, the answer to a later request shows that the output is done.
+    monkeypatch.setattr(sync, "THREADS_PER_JOB", 1)
+    monkeypatch.setattr(sync, "OUTPUT_QUEUE", JOB)
+
+    first_answer(disk, SyncOutput(JOB, TASK), SyncFiles(1, JOB, ContainerId("absent")))
+
+    assert whole_after_power_cut(disk) == output
 
 
 @pytest.mark.slow

@@ -87,7 +87,9 @@ class Saver:
         self._saved: dict[ContainerId, _Saved] = {}
         #: The other ended tasks whose logs need no upload any more.
         self._done: set[ContainerId] = set()
+        #: `Vacate.since_us` of the order that began the latest drain, and of the latest order.
         self._drain_since_us = 0
+        self._order_since_us = 0
         self._has_progress_record = False
         self._steps: Steps[None] | None = None
         self._upload = Upload()
@@ -227,11 +229,14 @@ class Saver:
 
     @on_event("vacating")
     def vacate(self, ctx: Context, order: Vacate) -> None:
-        # The masters may have refused or dropped the logs of an earlier drain. An ephemeral host has no time to spare.
-        if order.since_us != self._drain_since_us and not self._agent.settings.ephemeral:
-            self._done.clear()
-        self._drain_since_us = order.since_us
+        # A new order during an upload continues the drain. Otherwise a script that repeats `drain` would never end it.
+        if self._order is None and order.since_us not in (self._drain_since_us, self._order_since_us):
+            self._drain_since_us = order.since_us
+            # The masters may have refused or dropped an earlier drain's logs. An ephemeral host has no time to spare.
+            if not self._agent.settings.ephemeral:
+                self._done.clear()
 
+        self._order_since_us = order.since_us
         self._order = order
         if self._steps is None and ctx.now_us >= self._retry_at_us:
             self._problems.clear()

@@ -218,6 +218,30 @@ def test_whole_output_stays_whole_if_its_agent_has_forgotten_saving_it(monkeypat
     assert read(sim, first, "stdout") == CONTENT
 
 
+def test_a_drain_ends_although_its_order_is_repeated_all_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(saver, "ROUND_SANDBOXES", 1)
+    sim = cluster(1)
+    assert outcome(sim, batch(sim, ["true"], instances=30)) == "finished"
+    sim.run(60)
+    uploads: list[Message] = []
+    sim.world.listen(SaveResults, lambda _, message: uploads.append(message))
+
+    end_round = saver.Saver._end_round
+
+    def order_again(part: Any, ctx: Any) -> None:
+        """A simulated upload is over before the leader would pass a second order on."""
+        order = part._order
+        if len(uploads) < 20:
+            part.vacate(ctx, Vacate(order.term, order.left_ms, order.emptied_us, ctx.now_us))
+        end_round(part, ctx)
+
+    monkeypatch.setattr(saver.Saver, "_end_round", order_again)
+    drain(sim, mark_gone=True)
+    until_gone(sim)
+
+    assert len(uploads) == 30
+
+
 def test_a_leader_that_confirms_by_itself_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(port._Poll, "majority", 1)
     sim = cluster(1, masters=3)

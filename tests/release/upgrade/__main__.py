@@ -39,7 +39,7 @@ from tests.release.upgrade.ended_jobs import ANN, EndedJobs
 from tests.release.upgrade.host import PATIENCE_S, SMALL, Host
 from tests.release.upgrade.image import CachedImage
 
-BASE = "33b780c3"
+BASE = "7cbd9934"
 """The previous release: its tag or commit."""
 JOBS = ("service", "batch", "command", "sbatch", "step", "image")
 QUEUED = [f"queued-{number}" for number in range(12)]

@@ -30,7 +30,7 @@ from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.simulation.drawing.trials import draw_trial
 from mesos_actor.simulation.judge.promises import Breach
-from mesos_actor.simulation.runs.trial import Machine, Shape, Trial, play
+from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial, play
 from mesos_actor.simulation.world import faults
 from mesos_actor.simulation.world.containers import Run, run_of
 from mesos_actor.simulation.world.faults import Fate, Key
@@ -78,6 +78,7 @@ __all__ = [
     "Chances",
     "ClusterInvariant",
     "ClusterMachine",
+    "ClusterShape",
     "Event",
     "Fate",
     "Faults",
@@ -96,7 +97,6 @@ __all__ = [
     "Plan",
     "Run",
     "SeededPlan",
-    "Shape",
     "SimAgent",
     "SimCluster",
     "SimFramework",

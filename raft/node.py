@@ -62,7 +62,7 @@ from .operator_requests import NOBODY
 from .progress import MasterConditions
 from .registry_records import Applied
 from .replica import Replica
-from .room import RETRY_US, Room
+from .room import RETRY_US, DiskStatus
 from .rules.command_rules import entry_error
 from .snapshot import SnapshotStore
 from .state_machine import Proposal, RegistryStateMachine, Result, encode_proposal, proposal_of
@@ -212,7 +212,7 @@ class RegistryPort:
         self._closed = False
         self.on_principals: Callable[[Mapping[bytes, Principal]], None] = lambda _: None
         """Is called with the registry's public keys when they have changed, on a follower too."""
-        self.room = Room(lambda: self._outlet.now_us())
+        self.room = DiskStatus(lambda: self._outlet.now_us())
 
     # -- the port -----------------------------------------------------------------------------------------------------
 

@@ -22,7 +22,7 @@ from ..protocol.messages.scheduler import OperationResult, Refused
 from ..protocol.ports import Outlet
 from .backup import encode_in_steps
 from .replica import Replica
-from .room import Room
+from .room import DiskStatus
 
 NOBODY = Address("")
 PIECE_BYTES = 1 << 20
@@ -79,7 +79,7 @@ class OperatorRequests:
         #: operation -> (requester, our term at the request)
         self._transfers: dict[OperationId, tuple[Order, int]] = {}
 
-    def describe(self, message: DescribeMember, leader: Address, now_s: float, room: Room) -> MemberDescription:
+    def describe(self, message: DescribeMember, leader: Address, now_s: float, room: DiskStatus) -> MemberDescription:
         """Report this replica's status."""
         replica = self._replica
         engine = replica.engine

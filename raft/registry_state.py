@@ -20,7 +20,7 @@ from ..protocol.messages.access import MAX_SECRET_BYTES
 from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
 from ..protocol.messages.events import EVENT_KINDS, newest_events
 from ..protocol.messages.hosts import Maintenance
-from ..protocol.messages.jobs import Job, is_batch
+from ..protocol.messages.jobs import StoredJob, is_batch
 from ..protocol.messages.registry import (
     AccessRecord,
     AddHttpSecrets,
@@ -288,7 +288,7 @@ def _forget_agents(state: RegistryState, cluster: ClusterRecord, command: Forget
 
 
 def _admit_framework(
-    state: RegistryState, cluster: ClusterRecord, command: AdmitFramework, job: Job | None = None
+    state: RegistryState, cluster: ClusterRecord, command: AdmitFramework, job: StoredJob | None = None
 ) -> Applied | NotApplied:
     known = state.by_operation.get(state.operation(command.info, command.operation_id))
     if known is not None:
@@ -313,7 +313,7 @@ def _admit_framework(
     return Applied((new, cluster), state.make_room(new.info.principal, command.max_bytes))
 
 
-def _count_error(state: RegistryState, job: Job | None) -> str | None:
+def _count_error(state: RegistryState, job: StoredJob | None) -> str | None:
     """Why the registry takes no further framework with this job, or None."""
     batches = state.accounts.batches if state.version >= 7 else 0
     if state.version >= 7 and is_batch(job):
@@ -527,7 +527,7 @@ def _end_restore_hold(state: RegistryState, cluster: ClusterRecord, _command: En
     return Applied((released,))
 
 
-def _put_job(state: RegistryState, record: FrameworkRecord, job: Job, max_bytes: int) -> Applied | NotApplied:
+def _put_job(state: RegistryState, record: FrameworkRecord, job: StoredJob, max_bytes: int) -> Applied | NotApplied:
     changed = replace(record, job=job)
     if problem := state.account_error(changed, max_bytes):
         return NotApplied("full", problem)

@@ -17,7 +17,7 @@ STEP_DOWN_US = 1_000_000
 """A leader with peers steps down after being unable to write for this long."""
 
 
-class Room:
+class DiskStatus:
     """The disk space status of one replica. `now_us` returns the current time."""
 
     def __init__(self, now_us: Callable[[], int]) -> None:

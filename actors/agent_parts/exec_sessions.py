@@ -70,8 +70,8 @@ MAX_STEP_SESSIONS = 1_024
 MAX_ENDED = 1_000
 """Ended sessions whose exit status is kept."""
 MAX_PENDING_SIGNALS = 1_000
-LEASE_TIMER = "exec:"
-LEASE_US = 30 * SECOND_US
+SILENCE_TIMER = "exec:"
+MAX_SILENCE_US = 30 * SECOND_US
 """A ZeroMQ client that is silent for this long loses its session."""
 KILLED = 9
 """The wait status of a session that the agent has closed."""
@@ -175,7 +175,7 @@ class ExecSessions:
         sender: Address,
         request: Start | SignalContainer | ReadExec | WriteExec | ControlExec,
     ) -> None:
-        """Serve a ZeroMQ client. Each request renews the session's lease."""
+        """Serve a ZeroMQ client. Each request keeps the session alive."""
         operation_id = request.operation_id
         source = ctx.origin_of(node_of(sender)) or node_of(sender)
         session = None
@@ -202,7 +202,7 @@ class ExecSessions:
             ctx.send(sender, Refused(error.reason, str(error), operation_id=operation_id, about=type(request).__name__))
         else:
             if request.session in self._running:
-                ctx.set_timer(LEASE_TIMER + request.session, LEASE_US)
+                ctx.set_timer(SILENCE_TIMER + request.session, MAX_SILENCE_US)
 
     def start(
         self,
@@ -455,7 +455,7 @@ class ExecSessions:
                     del session.waiting[slot]
                     then(ctx, result)
 
-    @timer(LEASE_TIMER)
+    @timer(SILENCE_TIMER)
     def close(self, ctx: Context, name: str) -> None:
         """End a session whose client is gone."""
         self._end(ctx, ExecResult(NO_ID, name, wait_status=KILLED))
@@ -469,7 +469,7 @@ class ExecSessions:
         if session is None:
             return
         ctx.send(EXEC, CloseExec(result.session))
-        ctx.cancel_timer(LEASE_TIMER + result.session)
+        ctx.cancel_timer(SILENCE_TIMER + result.session)
         session.end = replace(result, notice=session.notice)
         session.run = None
         self._ended[result.session] = session

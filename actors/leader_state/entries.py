@@ -31,7 +31,7 @@ from ...protocol.ids import (
 from ...protocol.messages.agents import RunTasks, SlowStart, UpdateAccess
 from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import EVERY_HOST, Cordon, Drain
-from ...protocol.messages.jobs import Job, Progress
+from ...protocol.messages.jobs import Progress, StoredJob
 from ...protocol.messages.operations import VolumeMove
 from ...protocol.messages.registry import FrameworkRecord
 from ...protocol.messages.values import (
@@ -508,7 +508,7 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     operation_id: OperationId
     info: FrameworkInfo
     admitted_us: int
-    job: Job | None
+    job: StoredJob | None
     completed: deque[TaskEntry]
     #: failover deadline: the framework is removed if it is still disconnected then
     deadline_us: int

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from operator import add, sub
 
-from .queue.nodes import Group, Node, QueueEntry
+from .queue.nodes import InnerNode, Node, QueueEntry
 from .queue.quota_book import QuotaBook
 from .queue.role_tree import RoleTree
 from .queue.trial_quotas import TrialQuotas
@@ -32,10 +32,10 @@ MAX_RIVALS = 32
 """At each level of the tree, a turn is passed to at most this many roles or users."""
 
 
-def owners_of(job: QueueEntry) -> list[Group]:
+def owners_of(job: QueueEntry) -> list[InnerNode]:
     """The job's roles from the top, and then its user."""
     owners = []
-    node: Group = job.user
+    node: InnerNode = job.user
     while node.parent is not None:
         owners.append(node)
         node = node.parent
@@ -58,13 +58,13 @@ def share_with_next(tree: RoleTree, owner: Node, job: QueueEntry) -> int:
     return tree.present_share(owner, map(add, owner.amounts, next_size(job)))
 
 
-def poorer_rivals(tree: RoleTree, job: QueueEntry) -> Iterator[tuple[Group, int]]:
+def poorer_rivals(tree: RoleTree, job: QueueEntry) -> Iterator[tuple[InnerNode, int]]:
     """Yield the competing roles and users that hold less than the job's would, each with the latter's share."""
     for owner in owners_of(job):
         assert owner.parent is not None
         share = share_with_next(tree, owner, job)
         for _, _, _, rival in owner.parent.order[:MAX_RIVALS]:
-            if rival is not owner and isinstance(rival, Group) and tree.present_share(rival, rival.amounts) < share:
+            if rival is not owner and isinstance(rival, InnerNode) and tree.present_share(rival, rival.amounts) < share:
                 yield rival, share
 
 

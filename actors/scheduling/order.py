@@ -9,7 +9,7 @@ from heapq import heappop, heapreplace
 from itertools import chain, takewhile
 from operator import add, is_not
 
-from .queue.nodes import Group, JobQueue, Node, QueueEntry, RoleNode, SortKey
+from .queue.nodes import InnerNode, JobQueue, Node, QueueEntry, RoleNode, SortKey
 from .queue.quota_book import QuotaAccount
 from .quota_rules import OwedRoles, counts_towards_guarantee
 from .state import SchedulingState
@@ -24,12 +24,12 @@ class FrozenQueue:
 
     def __init__(self, state: SchedulingState) -> None:
         self._state = state
-        self._orders: dict[Group, list[SortKey]] = {}
+        self._orders: dict[InnerNode, list[SortKey]] = {}
         groups = [state.tree.root]
         for group in groups:
             self._orders[group] = list(group.order)
             if not isinstance(group, JobQueue):
-                groups += (node for _, _, _, node in group.order if isinstance(node, Group))
+                groups += (node for _, _, _, node in group.order if isinstance(node, InnerNode))
 
         self._replacing = list(state.replacing)
         self._preferred = list(state.preferred())
@@ -78,9 +78,9 @@ class FrozenQueue:
             groups.setdefault(self._state.priority_group(job), deque()).append(job)
         return groups
 
-    def _walk(self, group: Group) -> Iterator[QueueEntry]:
+    def _walk(self, group: InnerNode) -> Iterator[QueueEntry]:
         for _, _, _, node in self._orders.get(group, ()):
-            if isinstance(node, Group):
+            if isinstance(node, InnerNode):
                 yield from self._walk(node)
             elif isinstance(node, QueueEntry):
                 yield node
@@ -115,7 +115,7 @@ class FrozenQueue:
         if isinstance(node, JobQueue):
             return filter(sizes.__contains__, self._walk(node))
 
-        assert isinstance(node, Group)
+        assert isinstance(node, InnerNode)
         order = self._orders[node]
         if len(order) == 1:
             _, _, _, only_child = order[0]

@@ -7,7 +7,7 @@ from operator import add
 
 from ...protocol.resources.bundle import total as sum_of
 from .host import Host
-from .queue.nodes import Group, QueueEntry, RoleNode
+from .queue.nodes import InnerNode, QueueEntry, RoleNode
 from .queue.quota_book import QuotaBook
 from .queue.role_tree import RoleTree
 from .quota_rules import idle_charges
@@ -135,7 +135,7 @@ def _check_roles(tree: RoleTree, zero: Vector) -> None:
             _check_order(tree, role.own)
 
 
-def _check_order(tree: RoleTree, group: Group) -> None:
+def _check_order(tree: RoleTree, group: InnerNode) -> None:
     assert group.order == sorted(group.order), f"{group.name} is out of order"
     for entry in group.order:
         node = entry[3]

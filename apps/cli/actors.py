@@ -11,7 +11,7 @@ from ...features.jobs.summary import submitted_kind
 from ...protocol.errors import InvalidInput, NotFound
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
-from .options import CLUSTER, AsJson, Group
+from .options import CLUSTER, AsJson, Subcommands
 from .output import Column, Row, note, print_rows
 
 if TYPE_CHECKING:
@@ -72,4 +72,4 @@ def _actors(cluster: Connection, namespace: str) -> list[Row]:
     return rows
 
 
-actors = Group("List and stop the actors that Python programs have spawned.", list_actors, stop)
+actors = Subcommands("List and stop the actors that Python programs have spawned.", list_actors, stop)

@@ -21,7 +21,7 @@ from ..resident.front import OFF_VARIABLE
 from ..terminal.signatures import Command
 from .commands import COMMANDS, command_of
 from .exit_status import Exit, exit_on_error
-from .options import COMPLETE_VARIABLE, HAS_DASHES, Group, with_connection_options
+from .options import COMPLETE_VARIABLE, HAS_DASHES, Subcommands, with_connection_options
 from .output import fail, note
 
 CLIENT_VARIABLES = {
@@ -66,7 +66,7 @@ class _Program(TyperGroup):
 
 
 class _Subcommands(TyperGroup):
-    """A `Group`, such as `service`."""
+    """A `Subcommands`, such as `service`."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         # Typer reports a missing subcommand as an error whose text is the help, and errors are printed on one line.
@@ -127,7 +127,7 @@ def _root(
 def _build_entry(name: str) -> object:
     entry = COMMANDS[name]
     command = command_of(entry)
-    if not isinstance(command, Group):
+    if not isinstance(command, Subcommands):
         return _build_leaf(name, command, options_first=entry.options_first)
 
     commands: Any = _LazyCommands(command.commands, lambda word: _build_leaf(word, command.commands[word]))

@@ -6,11 +6,11 @@ import importlib
 from typing import NamedTuple
 
 from ..terminal.signatures import Command
-from .options import Group
+from .options import Subcommands
 
 
 class CommandEntry(NamedTuple):
-    """A command: the dotted name of its function or `Group` in this package, and a summary that fits 80 columns."""
+    """A command: the dotted name of its function or `Subcommands` in this package, and a summary for 80 columns."""
 
     target: str
     summary: str
@@ -129,8 +129,8 @@ DAILY = (
 """The commands that `--help` describes. It only names the others."""
 
 
-def command_of(entry: CommandEntry) -> Command | Group:
+def command_of(entry: CommandEntry) -> Command | Subcommands:
     """Import and return what an entry names."""
     module, _, attribute = f"{__package__}.{entry.target}".rpartition(".")
-    command: Command | Group = getattr(importlib.import_module(module), attribute)
+    command: Command | Subcommands = getattr(importlib.import_module(module), attribute)
     return command

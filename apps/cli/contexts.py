@@ -11,7 +11,7 @@ from typer import Argument
 from ...runtime import credentials
 from ...runtime.config_values import name_of
 from ...runtime.credentials import CONTEXT_VARIABLE, DEFAULT_MASTERS, LOCAL_CONTEXT
-from .options import AsJson, Group
+from .options import AsJson, Subcommands
 from .output import Column, fail, print_rows
 
 Name = Annotated[str, Argument(metavar="NAME", help="A name from `context list`.")]
@@ -53,4 +53,4 @@ def remove(name: Name) -> None:
     print(f"{name} is removed; the current context is {credentials.current_context()}")
 
 
-context = Group("List the clusters that you have joined, and choose one.", list_contexts, use, remove)
+context = Subcommands("List the clusters that you have joined, and choose one.", list_contexts, use, remove)

@@ -16,7 +16,7 @@ from ...protocol.messages.scheduler import Teardown
 from ...protocol.task_state import HELD_BY_RESTORE
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
-from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group
+from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Subcommands
 from .output import Column, Row, fail, note, print_applied, print_rows
 
 Name = Annotated[str, Argument(help="The cron job's name or number.")]
@@ -120,7 +120,7 @@ def _instruct(name: str, verb: str, cluster: Connection) -> Row:
     return jobs.instruct(cluster, _id_of(cluster, name), {"do": verb})
 
 
-cron = Group(
+cron = Subcommands(
     "Run a batch on a schedule: apply, list, history, trigger.",
     apply,
     list_jobs,

@@ -16,7 +16,7 @@ from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import listing
 from .file_transfer import in_sandbox, print_file
-from .options import CLUSTER, AsJson, FailoverTimeout, Group, JobOrTask, OfJob, Raw, TaskName, whole
+from .options import CLUSTER, AsJson, FailoverTimeout, JobOrTask, OfJob, Raw, Subcommands, TaskName, whole
 from .output import Column, age, print_rows, size
 
 COLUMNS = (
@@ -101,4 +101,4 @@ def cp(
     cluster.call(copy)
 
 
-files = Group("Read a task's sandbox: ls, cat, tail, cp.", ls, cat, tail, cp)
+files = Subcommands("Read a task's sandbox: ls, cat, tail, cp.", ls, cat, tail, cp)

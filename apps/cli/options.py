@@ -187,7 +187,7 @@ def is_typed(context: Context, parameter: str) -> bool:
     return source is not None and source.name == "COMMANDLINE"
 
 
-class Group:
+class Subcommands:
     """Commands under one word. Each is called by its function's name up to the first underscore: `list_jobs` is `list`.
     `alone` is the group's help, or the command that the word is by itself."""
 

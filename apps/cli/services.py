@@ -25,7 +25,7 @@ from ...protocol.ids import id_number
 from ...runtime.connection import Connection
 from ..terminal.cells import Quantity
 from ..terminal.listing import listing
-from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group, OfJob, whole
+from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, OfJob, Subcommands, whole
 from .output import Column, Row, note, print_applied, print_rows, printable
 
 SERVICES = (
@@ -266,7 +266,7 @@ def import_file(
         note(f"{file}: {line}")
 
 
-service = Group(
+service = Subcommands(
     "Keep N copies of a task running: apply, list, scale, rollback.",
     apply,
     list_services,

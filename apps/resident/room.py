@@ -10,18 +10,18 @@ from typing import NamedTuple
 from ...isolation.memory_use import read_cgroup_memory
 
 
-class Room(NamedTuple):
+class Headroom(NamedTuple):
     """What must be free below every limit."""
 
     memory_bytes: int
     processes: int
 
 
-TO_START = Room(memory_bytes=96 << 20, processes=24)
+TO_START = Headroom(memory_bytes=96 << 20, processes=24)
 """For the resident, which takes about 35 MiB, and for TO_STAY."""
-TO_STAY = Room(memory_bytes=48 << 20, processes=16)
+TO_STAY = Headroom(memory_bytes=48 << 20, processes=16)
 """For the next command, and for what the other processes may take before the resident looks again."""
-UNLIMITED = Room(memory_bytes=1 << 60, processes=1_000)
+UNLIMITED = Headroom(memory_bytes=1 << 60, processes=1_000)
 """Tells a cgroup in which room may soon be short from others. systemd limits the processes of every login."""
 _LEAST_ADDRESS_SPACE_BYTES = 1 << 30
 """A worker has the modules of all commands, so it would fail at a tight `ulimit -v` that its command alone can meet."""
@@ -29,7 +29,7 @@ _OWN_CGROUPS = Path("/proc/self/cgroup")
 _MOUNT = Path("/sys/fs/cgroup")
 
 
-def has_room(needed: Room) -> bool:
+def has_room(needed: Headroom) -> bool:
     """Whether that much is free. Raises OSError."""
     for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
         soft_bytes, _ = resource.getrlimit(kind)
@@ -46,7 +46,7 @@ def _cgroups() -> Iterator[Path]:
             yield from (_MOUNT / path for path in (own, *own.parents))
 
 
-def _has_room_in(cgroup: Path, needed: Room) -> bool:
+def _has_room_in(cgroup: Path, needed: Headroom) -> bool:
     max_processes = _read_limit(cgroup / "pids.max")
     if max_processes is not None and max_processes - int((cgroup / "pids.current").read_text()) < needed.processes:
         return False

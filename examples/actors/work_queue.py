@@ -7,7 +7,7 @@ import time
 
 from mesos_actor import Actor, Cluster, Ref
 
-LEASE_S = 60.0
+TIMEOUT_S = 60.0
 """A job that is not done this long after it was taken is given out again."""
 
 
@@ -25,7 +25,7 @@ class Queue(Actor):
         job: str | None = next((one for one in jobs if one not in self.taken), None)
         if job is not None:
             self.taken.add(job)
-            self.set_timer(job, LEASE_S)
+            self.set_timer(job, TIMEOUT_S)
         return job
 
     def on_timer(self, name: str) -> None:

@@ -1,7 +1,7 @@
 """The lane: a protocol that sends calls from a client directly to a worker, and runs each at most once.
 
-A **lease** is a task that holds one slot of a worker for a sequence of calls, numbered from 0. The worker's process
-appends the start and the result of each call to the lease's **journal**, and the client reads that journal. Frames may
+A **lane task** is a task that holds one slot of a worker for a sequence of calls, numbered from 0. The worker's process
+appends the start and the result of each call to the task's **journal**, and the client reads that journal. Frames may
 be lost, repeated or reordered, because each frame states absolute positions. Calls and results are opaque bytes.
 """
 
@@ -15,7 +15,7 @@ from typing import Annotated, Generic, Protocol, TypeVar
 import msgspec
 
 MAX_WINDOW_CALLS = 256
-"""Limit on the calls of one lease that were sent and have no result yet."""
+"""Limit on the calls of one lane task that were sent and have no result yet."""
 MAX_WINDOW_BYTES = 1 << 20
 """Limit on the total size of those calls."""
 PIECE_BYTES = 512 << 10
@@ -23,7 +23,7 @@ PIECE_BYTES = 512 << 10
 MAX_FRAME_BYTES = 2 * MAX_WINDOW_BYTES
 
 Payload = tuple[bytes, bytes]
-"""A call's function and arguments. An empty function means that of the lease's previous call."""
+"""A call's function and arguments. An empty function means that of the lane task's previous call."""
 Position = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 
 
@@ -37,7 +37,7 @@ class Request(msgspec.Struct, array_like=True, frozen=True):
     poll_bytes: Position | None = None
     """If set, asks for an immediate reply with the journal from this offset."""
     release: bool = False
-    """The client has all results, and ends the lease."""
+    """The client has all results, and ends the lane task."""
 
 
 class Reply(msgspec.Struct, array_like=True, frozen=True):
@@ -49,7 +49,7 @@ class Reply(msgspec.Struct, array_like=True, frozen=True):
     offset_bytes: Position = 0
     piece: bytes = b""
     returned_from: Position | None = None
-    """If set, no call with this or a higher number will ever start in this lease."""
+    """If set, no call with this or a higher number will ever start in this lane task."""
 
 
 STARTED = b">"
@@ -94,7 +94,7 @@ class JournalReader:
         return entries
 
 
-# -- the client's side of a lease: its window of unfinished calls, and their retransmission ----------------------------
+# -- the client's side of a lane task: its window of unfinished calls, and their retransmission -----------------------
 
 BATCH_US = 25_000
 """Limit on the expected total duration of a batch with several calls. On a busy host, a batch itself costs 1 ms."""
@@ -105,7 +105,7 @@ C = TypeVar("C")
 
 
 class Sender(Generic[C]):
-    """Numbers the calls of the lease `task_id`, and matches them with their results."""
+    """Numbers the calls of the lane task `task_id`, and matches them with their results."""
 
     def __init__(self, task_id: str) -> None:
         self.task_id = task_id
@@ -169,7 +169,7 @@ class Sender(Generic[C]):
         return [] if reply.returned_from is None else self.pop_from(reply.returned_from)
 
     def pop_unstarted(self) -> list[C]:
-        """Remove and return the calls that never started. Valid only after an ended lease's whole journal was read."""
+        """Remove and return the calls that never started. Valid only after an ended task's whole journal was read."""
         return self.pop_from(self.finished + self.journal.started)
 
     def pop_from(self, number: int) -> list[C]:
@@ -190,7 +190,7 @@ OVERDUE_S = 0.1
 
 
 class Runner(Protocol):
-    """The process that runs a lease's calls and writes its journal."""
+    """The process that runs a lane task's calls and writes its journal."""
 
     def run(self, calls: list[Payload]) -> None:
         """Start a batch. `Receiver.on_done` follows, and before it `on_overdue` if the batch takes `OVERDUE_S`."""
@@ -205,15 +205,15 @@ class Runner(Protocol):
         ...
 
     def finish(self) -> None:
-        """End the lease after the running batch. May be called more than once."""
+        """End the lane task after the running batch. May be called more than once."""
 
 
 class Receiver:
-    """Feeds `runner` with the calls of the lease `task_id`. Each method returns the reply to send, if there is one."""
+    """Feeds `runner` with the calls of the lane task `task_id`. Each method returns the reply to send, if any."""
 
     def __init__(self, task_id: str, runner: Runner) -> None:
         self.released = False
-        """Whether the client has ended the lease, and so no longer needs the journal."""
+        """Whether the client has ended the lane task, and so no longer needs the journal."""
         self._task_id = task_id
         self._runner = runner
         self._queue: list[Payload] = []
@@ -252,7 +252,7 @@ class Receiver:
         return self._reply()
 
     def drain(self) -> Reply:
-        """Return the calls that wait, and end the lease after the running call."""
+        """Return the calls that wait, and end the lane task after the running call."""
         self._return_calls(always=True)
         self._runner.finish()
         return self._reply()

@@ -22,7 +22,7 @@ from ...protocol.messages.values import Demand, Offer, Status, Task
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import Reason
 from ..jobs.batch.attempts import AttemptEnd, InstanceRecord
-from ..jobs.batch.group import Group
+from ..jobs.batch.group import BatchGroup
 from ..jobs.batch.pending import PendingQueue
 from ..jobs.batch.records import Instance
 from ..jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion, question_of
@@ -86,7 +86,7 @@ Request = CommandRun | Kill | Signal | Read | Close | Detach
 """A command of a gang stands for all its commands."""
 
 
-class CommandGroup(Group):
+class CommandGroup(BatchGroup):
     """A single command or a gang, as the engine sees it. The ranks of such a gang each have their own command."""
 
     def __init__(self, members: tuple[CommandRun, ...]) -> None:
@@ -121,7 +121,7 @@ class CommandGroup(Group):
     ) -> Task:
         assert index is not None
         run = self.members[index]
-        return Group(run.spec).task(task_id, run.spec.name, resources, None, queued, restarts=run.attempts)
+        return BatchGroup(run.spec).task(task_id, run.spec.name, resources, None, queued, restarts=run.attempts)
 
     def demand(self, role: Role, waiting: int) -> Demand:
         """Commands arrive one by one, and the master does not know where the earlier ones run. So `spread` asks for as

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ...protocol.ids import FrameworkId, Principal, Role
 from ...protocol.messages.bounds import MAX_ID_CHARS
 from ...protocol.messages.history import MAX_RECORD_BYTES, FrameworkHistory
-from ...protocol.messages.jobs import KIND_LABEL, Job, JobKind
+from ...protocol.messages.jobs import KIND_LABEL, JobKind, StoredJob
 from ...protocol.messages.registry import FrameworkRecord
 from ...protocol.messages.values import FrameworkInfo
 from ..jobs.hosting.condensed import CondensedLog, condense_log
@@ -89,7 +89,9 @@ def to_record(row: FrameworkHistory, *, with_log: bool) -> FrameworkRecord:
     return replace(record, job=_job_with(header.kind, log))
 
 
-def _job_with(kind: JobKind, log: CondensedLog) -> Job:
+def _job_with(kind: JobKind, log: CondensedLog) -> StoredJob:
     submitted = chunks_of({SUBMISSION: log.submission})
     chunks = (*submitted, *chunks_of(log.records))
-    return Job(kind, digest="", submitted_chunks=len(submitted), chunks=chunks, next_index=FIRST_INDEX + len(chunks))
+    return StoredJob(
+        kind, digest="", submitted_chunks=len(submitted), chunks=chunks, next_index=FIRST_INDEX + len(chunks)
+    )

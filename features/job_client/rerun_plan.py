@@ -16,7 +16,7 @@ from typing import NamedTuple
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import id_number
 from ...protocol.resources.ranges import canonical
-from ..jobs.batch.group import Group
+from ..jobs.batch.group import BatchGroup
 from ..jobs.batch.records import Leftover
 from ..jobs.batch.state import BatchState
 from ..jobs.specs.dependencies import FINISHED, SAME_INDEX
@@ -59,7 +59,7 @@ class RerunPlan(NamedTuple):
         ]
 
 
-def parse_selection(text: str, groups: Mapping[str, Group]) -> Selection:
+def parse_selection(text: str, groups: Mapping[str, BatchGroup]) -> Selection:
     """Read `7,11,15-19`, or `map.3-5,reduce.0` for a batch with several groups. Raises InvalidInput."""
     items = defaultdict[str, list[str]](list)
     first = next(iter(groups))
@@ -148,7 +148,7 @@ def _unfinished(attempts: Sequence[Attempt]) -> Selection:
     return unfinished
 
 
-def _runnable(group: Group, wanted: set[int], following: set[int], left: Selection) -> set[int]:
+def _runnable(group: BatchGroup, wanted: set[int], following: set[int], left: Selection) -> set[int]:
     """Return `wanted`, and those of `following` that depend on nothing in `left`. Raises InvalidInput if a wanted
     instance needs the success of an instance in `left`."""
     for name, condition in group.dependencies:

@@ -145,7 +145,7 @@ class _Row(msgspec.Struct):
 class ListingEntry(NamedTuple):
     """One line of a listing. Only waiting tasks share one."""
 
-    job: Job
+    job: SlurmJobRow
     indexes: Sequence[int]
     state: str
     reason: str = "None"
@@ -206,7 +206,7 @@ class ListingEntry(NamedTuple):
         return (self._replace(indexes=(index,)) for index in self.indexes)
 
 
-class Job:
+class SlurmJobRow:
     """A job or an array. Raises ValueError or InvalidInput for a row that `sbatch` has not caused."""
 
     def __init__(self, data: Mapping[str, Any]) -> None:
@@ -253,7 +253,7 @@ class Job:
         self._records = Records(request.row(), self._stored)
         self._verdicts = read_verdicts(request, self._stored)
 
-    def only_component(self, number: int) -> Job:
+    def only_component(self, number: int) -> SlurmJobRow:
         """Return a copy with the request and the nodes of one component, for its line in a listing."""
         part = copy.copy(self)
         part.request, nodes = self.request.component(number)
@@ -403,11 +403,11 @@ def checked_request(text: str) -> Request | None:
     return request
 
 
-def jobs_of(rows: Iterable[Mapping[str, Any]]) -> Iterator[Job]:
+def jobs_of(rows: Iterable[Mapping[str, Any]]) -> Iterator[SlurmJobRow]:
     """Yield the jobs among the rows. Anybody can give a framework the label, which must not break the listing."""
     for row in rows:
         try:
-            yield Job(row)
+            yield SlurmJobRow(row)
         except (ValueError, InvalidInput):
             continue
 
@@ -418,7 +418,7 @@ class JobId(NamedTuple):
     number: int
     indexes: frozenset[int] | None = None
 
-    def select(self, job: Job) -> list[ListingEntry]:
+    def select(self, job: SlurmJobRow) -> list[ListingEntry]:
         """Return the entries of `job` that it names, with only the indexes that it names."""
         if self.indexes is None and self.number == job.number:
             return job.entries
@@ -434,7 +434,7 @@ class JobId(NamedTuple):
                 selected.append(entry._replace(indexes=indexes))
         return selected
 
-    def _indexes_in(self, job: Job) -> frozenset[int]:
+    def _indexes_in(self, job: SlurmJobRow) -> frozenset[int]:
         if self.indexes is None:
             # The reverse of `Request.raw_id`. The last task is left out, because its id is that of the whole array.
             indexes = job.request.indexes()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from .listing import CANCELLED, COMPLETED, COMPLETING, PENDING, RUNNING, Job, ListingEntry
+from .listing import CANCELLED, COMPLETED, COMPLETING, PENDING, RUNNING, ListingEntry, SlurmJobRow
 from .options import BadOption
 from .request import NEVER
 
@@ -50,7 +50,7 @@ def parse_mail_types(text: str) -> list[str]:
     return [name for name in _TYPES if name in words]
 
 
-def mails_due(before: Job, after: Job) -> Iterator[Mail]:
+def mails_due(before: SlurmJobRow, after: SlurmJobRow) -> Iterator[Mail]:
     """Yield the mails for what has happened in between."""
     # An event recurs only after a restart. A job that has finished has no log, and so seems to have had none.
     restarts_when_sent = {mail.key: mail.entry.restarts for mail in _mails_so_far(before)}
@@ -60,7 +60,7 @@ def mails_due(before: Job, after: Job) -> Iterator[Mail]:
             yield mail
 
 
-def _mails_so_far(job: Job) -> Iterator[Mail]:
+def _mails_so_far(job: SlurmJobRow) -> Iterator[Mail]:
     """Yield the mails that the job's present state implies."""
     if job.request.array and "ARRAY_TASKS" not in job.request.mail_types:
         return _summaries(job)
@@ -69,7 +69,7 @@ def _mails_so_far(job: Job) -> Iterator[Mail]:
     return (Mail(task, event) for task in tasks for event in _events(task))
 
 
-def _summaries(job: Job) -> Iterator[Mail]:
+def _summaries(job: SlurmJobRow) -> Iterator[Mail]:
     """An array has each event once, with its first task that has it. It ends with its last task."""
     firsts: dict[str, ListingEntry] = {}
     for entry in job.entries:

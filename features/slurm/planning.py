@@ -79,7 +79,7 @@ class Origin(NamedTuple):
     owner: str = ""
 
 
-class Shape(NamedTuple):
+class NodeLayout(NamedTuple):
     """The number of tasks on each node, and what each node gives."""
 
     layout: list[int]
@@ -268,7 +268,7 @@ def _hostname_constraints(options: Options, hosts: Sequence[Host]) -> list[str]:
     return constraints
 
 
-def _choose_shape(options: Options, hosts: Sequence[Host]) -> Shape:
+def _choose_shape(options: Options, hosts: Sequence[Host]) -> NodeLayout:
     """Return the shape with the fewest nodes that the hosts can hold or, if there is none, with the fewest of all."""
     min_nodes, max_nodes = _node_bounds(options)
     if not hosts:
@@ -331,7 +331,7 @@ def _count_tasks(options: Options, nodes: int) -> int:
     return tasks or gpus * tasks_per_gpu
 
 
-def _shape(options: Options, nodes: int, hosts: Sequence[Host]) -> Shape:
+def _shape(options: Options, nodes: int, hosts: Sequence[Host]) -> NodeLayout:
     """Return the job's shape on this many nodes. Each is sized for the node with the most tasks."""
     tasks = _count_tasks(options, nodes)
     layout = spread(tasks, room=[tasks] * nodes)
@@ -354,7 +354,7 @@ def _shape(options: Options, nodes: int, hosts: Sequence[Host]) -> Shape:
         # The default is the CPUs' share of a host's memory. The smallest share fits on any host that has the CPUs.
         shares_mib = [host.mem_mib * cpus // host.cpus for host in hosts if host.cpus >= cpus]
         mem_mib = min(shares_mib, default=cpus * MEM_PER_CPU_MIB)
-    return Shape(layout, cpus, mem_mib, gpus)
+    return NodeLayout(layout, cpus, mem_mib, gpus)
 
 
 def _parse_array(text: str | None, nodes: int) -> tuple[list[list[int]], int]:
@@ -383,7 +383,7 @@ def _warn_before_s(text: str, time_limit_s: int) -> int:
     return max(1, before_s)
 
 
-def _variables(options: Options, shape: Shape) -> dict[str, str]:
+def _variables(options: Options, shape: NodeLayout) -> dict[str, str]:
     """Return `Request.variables`."""
     variables = {name: options[option] for option, name in _OPTION_VARIABLES.items() if option in options}
 

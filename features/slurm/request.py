@@ -96,7 +96,7 @@ class Request(NamedTuple):
     """The generic resources of each node, other than GPUs."""
     nice: int = 0
     owner: str = ""
-    """What `listing.Job.user` will be, for the job's own variables. Nobody checks it."""
+    """What `SlurmJobRow.user` will be, for the job's own variables. Nobody checks it."""
     task_dependencies: list[TaskDependency] = []
     mail_types: list[str] = []
     mail_user: str = ""

@@ -24,7 +24,7 @@ from ...protocol.ownership import SHUTDOWN
 from ...protocol.task_state import CANCELLED, Reason, TaskState
 from ...protocol.validation.task_queue import MAX_QUEUED_INDEXES
 from ..jobs.batch.attempts import AttemptEnd, InstanceRecord, counts_as_loss
-from ..jobs.batch.group import Group
+from ..jobs.batch.group import BatchGroup
 from ..jobs.batch.records import Instance
 from ..jobs.batch.scheduler import Batch
 from ..jobs.batch.state import BatchState
@@ -33,7 +33,7 @@ from ..jobs.specs.jobs import BatchSpec, batch_spec
 from .allocation import NODES, REQUEST, TIME_LIMIT
 from .dependencies import IMPOSSIBLE, MET, REASONS, UNMET, combine_verdicts, encode_verdicts, read_verdicts, record_key
 from .hosts import natural
-from .listing import QUERY, Job, checked_request, jobs_of
+from .listing import QUERY, SlurmJobRow, checked_request, jobs_of
 from .request import NEVER, WAITS, Request
 from .verdicts import judge
 
@@ -61,7 +61,7 @@ def ending_of(status: Status) -> str:
     return f"FAILED {status.exit_status or 1}:0"
 
 
-def _has_script_finished(group: Group) -> bool:
+def _has_script_finished(group: BatchGroup) -> bool:
     """Whether a job on several nodes only waits for the ends of its other ranks."""
     return group.rank_ends.get(0) is AttemptEnd.FINISHED
 
@@ -83,14 +83,14 @@ class SlurmState(BatchState):
         for group in self.groups.values():
             self._release_nodes(group)
 
-    def has_too_many_failures(self, group: Group) -> bool:
+    def has_too_many_failures(self, group: BatchGroup) -> bool:
         """As in Slurm, the other tasks of an array go on, however many have failed."""
         return False
 
-    def tolerated_failures(self, group: Group, record: InstanceRecord) -> int:
+    def tolerated_failures(self, group: BatchGroup, record: InstanceRecord) -> int:
         return MAX_QUEUED_INDEXES
 
-    def _settle_group(self, group: Group) -> None:
+    def _settle_group(self, group: BatchGroup) -> None:
         """The throttle of an array on several nodes is made of chains of groups. A task that is cancelled while it
         waits keeps its place in its chain, or the task behind it would start beside the one before it."""
         if not group.open_dependencies:
@@ -138,7 +138,7 @@ class SlurmState(BatchState):
         if index == 0:
             self._release_nodes(group)
 
-    def _release_nodes(self, group: Group) -> None:
+    def _release_nodes(self, group: BatchGroup) -> None:
         if not _has_script_finished(group):
             return
 
@@ -152,7 +152,7 @@ class SlurmState(BatchState):
         if task_id in self.running and not _has_script_finished(self.group_of(task_id)):
             super().note_kill(task_id)
 
-    def is_replaceable(self, group: Group, index: int) -> bool:
+    def is_replaceable(self, group: BatchGroup, index: int) -> bool:
         return self.request.may_requeue and not _has_script_finished(group) and super().is_replaceable(group, index)
 
     def conclude(self, instance: Instance, record: InstanceRecord, why: str = "") -> None:
@@ -207,7 +207,7 @@ class GatedState(SlurmState):
         pairs = zip(self.request.task_dependencies, self._by_dependency, strict=True)
         return sorted({dependency.number for dependency, verdicts in pairs if UNMET in verdicts})
 
-    def _open(self, group: Group) -> None:
+    def _open(self, group: BatchGroup) -> None:
         super()._open(group)
         opened = group.ready
         group.ready = deque()
@@ -219,7 +219,7 @@ class GatedState(SlurmState):
                 self._held_back.setdefault(script, []).append(index)
         self.pending.update(group)
 
-    def _stop_waiting(self, group: Group, index: int) -> None:
+    def _stop_waiting(self, group: BatchGroup, index: int) -> None:
         if self._held_back.pop((group.spec.name, index), None) is None:
             super()._stop_waiting(group, index)
 
@@ -227,7 +227,7 @@ class GatedState(SlurmState):
         super().record_outcome_of(framework_id, outcome)
         self._apply_verdicts()
 
-    def record_listing(self, number: int, awaited: Job | None) -> bool:
+    def record_listing(self, number: int, awaited: SlurmJobRow | None) -> bool:
         """Judge the dependencies on the job `number`. Returns whether any verdict has changed."""
         has_changed = False
         for position, dependency in enumerate(self.request.task_dependencies):

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from .dependencies import IMPOSSIBLE, MET, UNMET
-from .listing import COMPLETED, LIVE, PENDING, Job, JobId, ListingEntry
+from .listing import COMPLETED, LIVE, PENDING, JobId, ListingEntry, SlurmJobRow
 from .request import Request, TaskDependency
 
 
-def judge(dependency: TaskDependency, waiting: Request, awaited: Job | None) -> bytes:
+def judge(dependency: TaskDependency, waiting: Request, awaited: SlurmJobRow | None) -> bytes:
     """Return a verdict for each task of `waiting`. A job that the cluster has forgotten counts as cancelled."""
     indexes = waiting.indexes()
     if awaited is None:

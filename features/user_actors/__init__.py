@@ -1,7 +1,7 @@
 """Users' own actors: `mesos_actor.Actor`, its calls, its durable state and its supervision (docs/python/actors.md).
 
     program (`client`) ── spawn, locate ──▶ `supervisor`, a job; its `directory` is stored in the registry
-         │ calls, over the lane                   ▲ commits, leases
+         │ calls, over the lane                   ▲ commits, tenures
          ▼                                        │
     `caller` ─────────▶ an incarnation in a `worker`: one start of the user's class, with its `turns` and `state`
 

@@ -24,15 +24,15 @@ from ...protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB
 from ..calls.environment import Environment, image_hint
 from ..calls.lane import digest_of
 from . import frames
-from .frames import LEASE_S, ActorInfo, LaneAddress, Location, Spec, encode
+from .frames import TENURE_S, ActorInfo, LaneAddress, Location, Spec, encode
 from .state import record_bytes
 
 MAX_NAMESPACE_BYTES = 8 << 20
 """Limit on the classes, specs and state of a namespace. Its log in the registry can take three times as much."""
 ENTRY_BYTES = 1_000
 """Room that each new actor needs besides its constructor's arguments."""
-LEASE_MARGIN_S = 5.0
-"""Added to a lease before its holder is replaced, for clocks that run at different rates and a deposed leader."""
+TENURE_MARGIN_S = 5.0
+"""Added to a tenure before its holder is replaced, for clocks that run at different rates and a deposed leader."""
 HEARTBEAT_S = 5.0
 """The interval at which a program shows that it is alive. Two are added to its failover timeout."""
 FIRST_BACKOFF_S = 0.1
@@ -74,7 +74,7 @@ class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
     #: What follows the end of the current incarnation, which is being killed. With no incarnation: the final state.
     fate: Literal["", "restart", "stopped", "failed"] = ""
     keeps_state: bool = True
-    #: The last incarnation may still run, so its lease must end before the next one starts.
+    #: The last incarnation may still run, so its tenure must end before the next one starts.
     is_unconfirmed: bool = False
     failures_s: list[float] = []
     reason: str = ""
@@ -91,7 +91,7 @@ class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
 
 
 class Directory:
-    """Starts from the records `kept`. Leases and programs count as renewed at `now_s`, the start."""
+    """Starts from the records `kept`. Tenures and programs count as renewed at `now_s`, the start."""
 
     def __init__(self, kept: Mapping[str, bytes], persist: Callable[[str, bytes | None], None], now_s: float) -> None:
         self._records = dict(kept)
@@ -124,7 +124,7 @@ class Directory:
         self._owners_s = {entry.spec.owner: now_s for entry in self.entries.values() if entry.spec.owner}
         #: Name -> the time before which its next incarnation must not start.
         self._not_before_s = {
-            name: now_s + LEASE_S + LEASE_MARGIN_S
+            name: now_s + TENURE_S + TENURE_MARGIN_S
             for name, entry in self.entries.items()
             if entry.agent_id or entry.is_unconfirmed
         }
@@ -325,7 +325,7 @@ class Directory:
             if text := self._commit(entry, message):
                 return frames.Fence(message.task_id, text)
             commit += 1
-        self._not_before_s[entry.name] = now_s + LEASE_S + LEASE_MARGIN_S
+        self._not_before_s[entry.name] = now_s + TENURE_S + TENURE_MARGIN_S
         if message.address is not None:
             self._addresses[entry.name] = message.address
             return frames.Grant(message.task_id, message.sent_s, commit)
@@ -436,7 +436,7 @@ class Directory:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing would be lost, and no lease forgotten, if the supervisor ended."""
+        """Whether nothing would be lost, and no tenure forgotten, if the supervisor ended."""
         return not any(entry.is_wanted or entry.agent_id or self._state[entry.name] for entry in self.entries.values())
 
     def _members(self, group: str | None) -> list[Entry]:

@@ -35,7 +35,7 @@ MAX_TEXT_CHARS = 8_000
 """A reason or traceback is cut to this length."""
 PROGRAM = "program-"
 """The prefix of a program's identity, and thus of its channels."""
-LEASE_S = 20.0
+TENURE_S = 20.0
 """An incarnation runs handlers for this long after it has sent a report that the supervisor then confirmed."""
 
 RestartType = Literal["permanent", "transient", "temporary"]
@@ -269,7 +269,7 @@ class Assignment(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True, tag=True):
-    """Renews an incarnation's lease. If there are `changes`, they are its commit number `commit`."""
+    """Renews an incarnation's tenure. If there are `changes`, they are its commit number `commit`."""
 
     task_id: Token
     sent_s: float

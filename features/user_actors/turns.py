@@ -274,7 +274,7 @@ class Mailbox:
         """Send new output without waiting for a result. Returns False if no program that gets it has a session."""
         readers = [session for session in self.sessions.values() if session.channel.startswith(self._reader)]
         if readers and any(output := self._read_output()):
-            # It names no channel, so that it is no sign of life: an incarnation without a lease must seem silent.
+            # It names no channel, so that it is no sign of life: an incarnation without a tenure must seem silent.
             peer = max(readers, key=lambda session: session.heard_s).peer
             self._reply(peer, encode(Reply(self._task_id, "", 0, output=output)))
         return bool(readers)
@@ -365,7 +365,7 @@ class Promise:
         return self.result()
 
 
-class _Job(msgspec.Struct, eq=False):
+class _HandlerRun(msgspec.Struct, eq=False):
     """One run of a handler or callback. `session` is None for a callback."""
 
     session: Session | None = None
@@ -392,11 +392,11 @@ class Turns:
         self._actor: Actor
         self._handlers: dict[str, Callable[..., Any]] = {}
         #: The job of `on_start`, until it has ended.
-        self._starting: _Job | None = _Job()
+        self._starting: _HandlerRun | None = _HandlerRun()
         #: The large arguments of the constructor, and its turn, while that waits for them.
         self._unborn: tuple[Manifest, Callable[[Session], Any]] | None = None
         self._runnable: deque[Callable[[], None]] = deque()
-        self._suspended: dict[_Job, Coroutine[Any, Any, Any]] = {}
+        self._suspended: dict[_HandlerRun, Coroutine[Any, Any, Any]] = {}
         #: The effects of the current turn: those that take place at its end, and those that wait for its commit.
         self._at_end: list[Callable[[], None]] = []
         self._outputs: list[Callable[[], None]] = []
@@ -426,14 +426,14 @@ class Turns:
             if manifest := manifest_of(arguments):
                 self._unborn = (manifest, begin)
                 return
-        self._runnable.append(partial(self._turn, self._starting or _Job(), begin))
+        self._runnable.append(partial(self._turn, self._starting or _HandlerRun(), begin))
 
     def _start_if_supplied(self, manifest: Manifest, begin: Callable[[Session], Any]) -> bool:
         session = self._mailbox.fetch_for_constructor(manifest, self.now_s)
         if session is None:
             return False
         self._unborn = None
-        self._turn(self._starting or _Job(), partial(begin, session))
+        self._turn(self._starting or _HandlerRun(), partial(begin, session))
         for asked in self._mailbox.sessions.values():
             self._mailbox.release(asked, CONSTRUCTOR, self.now_s)
         return True
@@ -479,7 +479,7 @@ class Turns:
         self, session: Session, position: int, call: WireCall, on_call: Callable[[str, WireCall], None] | None
     ) -> None:
         name, arguments, number, first_epoch = call
-        job = _Job(session, position, number if first_epoch else 0)
+        job = _HandlerRun(session, position, number if first_epoch else 0)
         if first_epoch and (receipt := self._state.receipt(session.channel, number, first_epoch)) is not None:
             self._answer(job, *receipt)
             return
@@ -510,7 +510,7 @@ class Turns:
         self.now_s = now_s
         self.ending = (True, "")
         if self._starting is None:
-            self._turn(_Job(), self._actor.on_stop)
+            self._turn(_HandlerRun(), self._actor.on_stop)
         if not self.ending[0]:
             self.log(f"on_stop of {self.name} has raised:\n{self.ending[1]}")
 
@@ -530,7 +530,7 @@ class Turns:
 
     # -- one turn -----------------------------------------------------------------------------------------------------
 
-    def _turn(self, job: _Job, begin: Callable[[], Any] | None = None) -> None:
+    def _turn(self, job: _HandlerRun, begin: Callable[[], Any] | None = None) -> None:
         """Run `begin`, or resume the job's coroutine, until it ends or awaits."""
         self._in_turn = True
         try:
@@ -551,7 +551,7 @@ class Turns:
             if result is not None:
                 self._answer(job, *result)
 
-    def _advance(self, job: _Job, coroutine: Coroutine[Any, Any, Any]) -> Any:
+    def _advance(self, job: _HandlerRun, coroutine: Coroutine[Any, Any, Any]) -> Any:
         try:
             awaited = coroutine.send(None)
             while not isinstance(awaited, Promise):
@@ -575,7 +575,7 @@ class Turns:
             for output in outputs:
                 self._state.after_commit(output)
 
-    def _fail(self, job: _Job, error: BaseException) -> None:
+    def _fail(self, job: _HandlerRun, error: BaseException) -> None:
         self._in_turn = False
         self._at_end = []
         self._outputs = []
@@ -586,7 +586,7 @@ class Turns:
             self.ending = (False, self._host.describe(error)[-MAX_TEXT_CHARS:])
             self._answer(job, Outcome.CRASHED, _text(f"the actor {self.name} has crashed:\n{self.ending[1]}"))
 
-    def _answer(self, job: _Job, outcome: Outcome, data: bytes) -> None:
+    def _answer(self, job: _HandlerRun, outcome: Outcome, data: bytes) -> None:
         if job is self._starting:
             self._starting = None
         if job.session is not None:
@@ -594,14 +594,14 @@ class Turns:
             job.session.results_bytes += len(data)
             self._state.after_commit(partial(self._mailbox.answer, job.session, job.position, outcome, data))
 
-    def _note_receipt(self, job: _Job, outcome: Outcome, data: bytes) -> None:
+    def _note_receipt(self, job: _HandlerRun, outcome: Outcome, data: bytes) -> None:
         if job.has_receipt and job.session is not None:
             self._state.put_receipt(job.session.channel, job.number, outcome, data)
 
     def _fire(self, name: str, number: int) -> None:
         if self._named.get(name) == number:
             del self._named[name]
-            self._turn(_Job(), partial(self._actor.on_timer, name))
+            self._turn(_HandlerRun(), partial(self._actor.on_timer, name))
 
     # -- the services -------------------------------------------------------------------------------------------------
 
@@ -626,7 +626,7 @@ class Turns:
 
     def _on_dead_letter(self, letter: DeadLetter) -> None:
         if self.ending is None:
-            self._runnable.append(partial(self._turn, _Job(), partial(self._actor.on_dead_letter, letter)))
+            self._runnable.append(partial(self._turn, _HandlerRun(), partial(self._actor.on_dead_letter, letter)))
         else:
             self.log(str(letter))
 

@@ -1,10 +1,10 @@
 """A worker: the process that runs one or more incarnations, as an executor of their supervisor.
 
-An incarnation is one start of an actor: it obtains its state and lease, runs its turns, commits, and ends without
+An incarnation is one start of an actor: it obtains its state and tenure, runs its turns, commits, and ends without
 losing a call.
 
 Two rules keep an incarnation that was replaced harmless. The supervisor commits only for the current incarnation. And
-an incarnation runs turns only under a lease, whose end the supervisor awaits before it starts the next incarnation.
+an incarnation runs turns only in its tenure, whose end the supervisor awaits before it starts the next incarnation.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from ..calls.inbox import Inbox, Store
 from . import frames
 from .api import Actor
 from .caller import TICK_S, Call, Caller, Dialer
-from .frames import LEASE_S, REPLIES, REQUESTS, Assignment, LaneAddress, WireCall, encode
+from .frames import REPLIES, REQUESTS, TENURE_S, Assignment, LaneAddress, WireCall, encode
 from .state import DurableState
 from .turns import Mailbox, Turns
 
-RENEW_S = LEASE_S / 5
+RENEW_S = TENURE_S / 5
 FIRST_REPEAT_S = 0.25
 MAX_REPEAT_S = 2.0
 """An unanswered report is repeated after this time."""
@@ -40,7 +40,7 @@ MAX_SLICE_TURNS = 1_000
 MAX_HELD = 20_000
 """No turn starts while this many outputs wait for a commit."""
 OUTPUT_S = 0.25
-"""Output that no reply has carried is sent this long after a turn, and otherwise with each renewal of the lease."""
+"""Output that no reply has carried is sent this long after a turn, and otherwise with each renewal of the tenure."""
 FINISH_S = 2.0
 """How long an ending incarnation waits for its started handlers, its last commit and its own calls."""
 FAREWELL_S = 1.0
@@ -118,7 +118,7 @@ class Incarnation:
         self._output_s = math.inf
         self._caller = Caller(task_id, self)
         self._turns: Turns | None = None
-        self._now_s = self._lease_s = self._report_s = self._tick_s = 0.0
+        self._now_s = self._tenure_end_s = self._report_s = self._tick_s = 0.0
         self._repeat_s = FIRST_REPEAT_S
         #: Why the incarnation ends, and until when it may finish its work or take leave of its callers.
         self._ending: tuple[TaskState, str] | None = None
@@ -166,7 +166,7 @@ class Incarnation:
     def advance(self, now_s: float, is_timer: bool) -> None:
         """Do all work that is possible now, for about SLICE_S, and set `due_s`."""
         self._now_s = now_s
-        has_lease = now_s < self._lease_s
+        has_tenure = now_s < self._tenure_end_s
         if now_s >= self.inbox.due_s and not self._is_closed:
             self.inbox.advance(now_s)
         # A backlog continues only by timer. A slice for each frame would keep the process from its other messages.
@@ -184,7 +184,7 @@ class Incarnation:
             self._caller.on_tick(now_s)
             has_more |= self._turns is not None and self._turns.has_runnable and self._may_run()
         self._caller.flush(now_s)
-        if has_lease or self._is_closed:  # silence makes callers ask the supervisor for a successor
+        if has_tenure or self._is_closed:  # silence makes callers ask the supervisor for a successor
             self._mailbox.flush(now_s)
         if now_s >= self._output_s or self.ended is not None:
             self._send_output()
@@ -206,7 +206,7 @@ class Incarnation:
     # -- turns --------------------------------------------------------------------------------------------------------
 
     def _may_run(self) -> bool:
-        return self._now_s < self._lease_s and self.state.held < MAX_HELD and not self._is_closed
+        return self._now_s < self._tenure_end_s and self.state.held < MAX_HELD and not self._is_closed
 
     def _run_turns(self) -> bool:
         """Run turns. Returns whether the slice ended before the work did."""
@@ -226,7 +226,7 @@ class Incarnation:
                 self._observer.on_turn(self)
             if self._note_own_end(turns):
                 return False
-            if self._now_s > end_s or self._now_s >= self._lease_s:
+            if self._now_s > end_s or self._now_s >= self._tenure_end_s:
                 break
         return True
 
@@ -288,12 +288,12 @@ class Incarnation:
     def _on_grant(self, grant: frames.Grant) -> None:
         if self._is_closed:
             return
-        self._lease_s = max(self._lease_s, grant.sent_s + LEASE_S)
+        self._tenure_end_s = max(self._tenure_end_s, grant.sent_s + TENURE_S)
         self.state.on_committed(grant.commit)
         if self._observer is not None and self._turns is not None:
             self._observer.on_committed(self)
         if self._turns is not None and not self.state.in_flight:
-            self._report_s = self._lease_s - LEASE_S + RENEW_S
+            self._report_s = self._tenure_end_s - TENURE_S + RENEW_S
             self._repeat_s = FIRST_REPEAT_S
             self._mailbox.forget_silent(self._now_s)
         elif self._turns is None and grant.start is not None:

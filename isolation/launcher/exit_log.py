@@ -365,7 +365,7 @@ COMPACT_RETRY_S = 10.0
 """How long after a failed compaction the next one may begin."""
 
 
-class _Job:
+class _ThreadWork:
     """Runs `work` on a thread. `running` is locked until it has ended; the loop then calls `ended` with its error."""
 
     def __init__(self, work: Callable[[], None], ended: Callable[[OSError | None], None]) -> None:
@@ -396,7 +396,7 @@ class LogSync:
         self._say = say
         #: Exits that are neither synced nor acknowledged, oldest first: container id -> when to sync.
         self._unsynced: dict[str, float] = {}
-        self._job: _Job | None = None
+        self._job: _ThreadWork | None = None
         self._compact_after_s = 0.0
 
     def exited(self, container_id: str) -> None:
@@ -428,7 +428,7 @@ class LogSync:
         while self._job is not None:
             self._end_job(self._job)
 
-    def _end_job(self, job: _Job) -> None:
+    def _end_job(self, job: _ThreadWork) -> None:
         job.running.acquire()
         self._job = None
         job.ended(job.error)
@@ -450,7 +450,7 @@ class LogSync:
         except OSError as error:
             failed(error)
         else:
-            self._job = _Job(self._log.install_rewrite, ended)
+            self._job = _ThreadWork(self._log.install_rewrite, ended)
 
     def _begin_sync(self) -> None:
         self._write()  # the exits of this turn
@@ -463,4 +463,4 @@ class LogSync:
                 self._say(f"cannot sync the exit log: {error}")
 
         self._unsynced.clear()
-        self._job = _Job(self._log.sync_files, ended)
+        self._job = _ThreadWork(self._log.sync_files, ended)

@@ -25,7 +25,7 @@ PULLS_PER_TENANT = 8
 """At a time. Further pulls wait for their turn."""
 LINGER_US = 10_000_000
 """A pull outlasts its last waiter by this time, so that a task that is placed again finds the pull running."""
-LEASE_US = 60_000_000
+ORDER_TIMEOUT_US = 60_000_000
 """The leader no longer waits for a pull if it has not repeated its order for this long."""
 
 Then = Callable[[IsolatorError | None], None]
@@ -143,7 +143,7 @@ class Pulls:
             send(ImageLookedUp(lookup_id, fetch=report.state, progress=report.text[:MAX_ERROR_CHARS]))
 
         self._orders[lookup_id] = self._orders.get(lookup_id, 0) + 1
-        self._outlet.call_later(LEASE_US, partial(leave_unless_repeated, self._orders[lookup_id]))
+        self._outlet.call_later(ORDER_TIMEOUT_US, partial(leave_unless_repeated, self._orders[lookup_id]))
 
     def _cancel_if_unwanted(self, pull: _Pull, departures: int) -> None:
         if not pull.waiters and pull.departures == departures and self._running.get(pull.key) is pull:

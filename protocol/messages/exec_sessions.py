@@ -118,7 +118,7 @@ class ControlExec(Message, frozen=True):
     window: Window | None = None
     signal: int = 0
     hang_up: bool = False
-    """End the session now, as the end of its lease would."""
+    """End the session now, as its client's silence would."""
 
 
 class ExecResult(Message, frozen=True):

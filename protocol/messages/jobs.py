@@ -98,11 +98,11 @@ KINDS = {
 
 def claimed_properties(labels: Mapping[str, str]) -> KindProperties:
     """Return the properties of the kind that a framework's labels name. Anybody can claim these, so they must grant
-    no right. `Job.properties` has those of a job that the cluster runs."""
+    no right. `StoredJob.properties` has those of a job that the cluster runs."""
     return KINDS.get(labels.get(KIND_LABEL, ""), PLAIN_FRAMEWORK)
 
 
-class Job(Value, frozen=True):
+class StoredJob(Value, frozen=True):
     """The part of a framework's record that makes the framework a job."""
 
     kind: JobKind
@@ -137,7 +137,7 @@ class Job(Value, frozen=True):
         return self.next_index - len(self.chunks)
 
 
-def is_batch(job: Job | None) -> bool:
+def is_batch(job: StoredJob | None) -> bool:
     """Whether a framework with this job waits in the queue, and so counts towards the limits on batches."""
     return job is not None and job.properties.runs_to_completion
 

@@ -27,7 +27,7 @@ from .access import AccessRule, AccessTable, AuditLine, HttpSecret, Teams
 from .base import Message, Record
 from .events import ClusterEvent
 from .hosts import Cordon, MachineId, Maintenance, MaintenanceWindow, Pool, PoolState
-from .jobs import Job, JobWait
+from .jobs import JobWait, StoredJob
 from .quotas import Quota, TimeLimit
 from .values import AgentInfo, FrameworkInfo
 
@@ -101,7 +101,7 @@ class FrameworkRecord(Record, frozen=True):
     """The operation that admitted it: a repeated Subscribe gets the same id."""
     outcome: str = ""
     """The outcome that the framework reported, set on removal."""
-    job: Job | None = None
+    job: StoredJob | None = None
     """Set if the cluster runs the framework's scheduler."""
     awaits_history: bool = False
     """It is removed, and stays with its whole log until ArchiveFrameworks."""
@@ -478,7 +478,7 @@ class CreateJob(Message, frozen=True):
     returned unchanged, unless its submission is incomplete and has another digest."""
 
     admit: AdmitFramework
-    job: Job
+    job: StoredJob
     size_bytes: int
     """The size of all chunks of the submission."""
 

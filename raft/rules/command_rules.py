@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from ...protocol.access import ORDER_RIGHTS
 from ...protocol.ids import Principal, dns_name, id_number, qualified_name
 from ...protocol.keys import PAGE_KINDS
-from ...protocol.messages.jobs import MAX_CHUNKS, OUTPUT_LABEL, Job, is_batch
+from ...protocol.messages.jobs import MAX_CHUNKS, OUTPUT_LABEL, StoredJob, is_batch
 from ...protocol.messages.registry import (
     BASE_VERSION,
     FIRST_VERSION,
@@ -225,7 +225,7 @@ def job_admission_error(state: RegistryState, command: CreateJob) -> str | None:
     )
 
 
-def job_with_chunk(job: Job, command: AppendToJob) -> Job | str:
+def job_with_chunk(job: StoredJob, command: AppendToJob) -> StoredJob | str:
     """Return the job with the command's chunk, or why the chunk is refused. A repeated command changes nothing."""
     if command.digest != job.digest:
         return "Another submission of this job has replaced this one; submit again"
@@ -240,7 +240,7 @@ def job_with_chunk(job: Job, command: AppendToJob) -> Job | str:
     return replace(job, chunks=chunks, next_index=job.next_index + 1, wait=None)
 
 
-def job_after_removal(record: FrameworkRecord, version: int) -> Job | None:
+def job_after_removal(record: FrameworkRecord, version: int) -> StoredJob | None:
     """Return the job of a removed framework, by this version of the rules.
 
     The history takes no files' contents. So a batch keeps its log, with the files for `submit --again`, if the batch is

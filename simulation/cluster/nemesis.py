@@ -352,7 +352,7 @@ class Nemesis:
         network = self._world.network.settings
         timeouts_us = [network.silence_us, network.connect_timeout_us, *(time_ms * 1_000 for time_ms in timeouts_ms)]
         if "program0" in self._world.hosts:
-            timeouts_us.append(sim.user_actors.lease_us)
+            timeouts_us.append(sim.user_actors.tenure_us)
         return timeouts_us
 
     def _kind_of(self, name: str) -> HostKind | None:

@@ -19,7 +19,7 @@ from ...features.user_actors.caller import Call
 from ...features.user_actors.client import Client, ClientActor, ClientCallbacks
 from ...features.user_actors.cluster import BaseCluster, ClassTable, Packed, Settleable
 from ...features.user_actors.codec import name_of
-from ...features.user_actors.frames import LEASE_S, LaneAddress, Outcome
+from ...features.user_actors.frames import TENURE_S, LaneAddress, Outcome
 from ...features.user_actors.shell.threads import make_array
 from ...features.user_actors.supervisor import WORKER, NamespaceSpec
 from ...features.user_actors.turns import Promise
@@ -151,7 +151,7 @@ class SimActors:
         self.classes = ClassTable()
         self.observer: Observer | None = None
         self.programs: list[SimProgram] = []
-        self.lease_us = round(LEASE_S * SECOND_US)
+        self.tenure_us = round(TENURE_S * SECOND_US)
         #: Node -> the machine on which its process runs.
         self._machines: dict[str, str] = {}
         #: The workers that may still run.

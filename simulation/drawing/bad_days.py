@@ -12,7 +12,7 @@ from ...features.jobs.specs.definition import secrets_of
 from ..cluster import workload
 from ..cluster.workload import AnyStep, RunJob
 from ..judge.files import seconds
-from ..runs.trial import Machine, Shape, Trial
+from ..runs.trial import ClusterShape, Machine, Trial
 from ..world.faults import Crash, Timed, hosts_of
 from . import days
 from .job_files import ENDLESS_S, Dice, File, command
@@ -45,7 +45,7 @@ def plan_calm_day(files: Sequence[File], machines: Sequence[Machine], task_s: fl
         if job.kind == "cron":  # its schedule may have no time within the day
             work.append(workload.OrderJob(SERVICES_UP_US, file["name"], {"do": "trigger"}))
 
-    shape = Shape(masters=1, agents=0, machines=tuple(machines))
+    shape = ClusterShape(masters=1, agents=0, machines=tuple(machines))
     return Trial(shape=shape, bad_us=LENGTH_S * SECOND_US, work=tuple(work), cancels_jobs=True)
 
 

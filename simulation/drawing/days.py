@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from ...actors.actor import SECOND_US
 from ..cluster import workload
 from ..cluster.workload import AnyStep, OrderJob, RunJob
-from ..runs.trial import Machine, Shape, Trial
+from ..runs.trial import ClusterShape, Machine, Trial
 from ..world.faults import Crash, Isolate, RandomFaults, Stop, Timed
 from ..world.schedule import START_US
 from . import job_files
@@ -84,7 +84,7 @@ def draw_clients(rng: random.Random, jobs: list[RunJob]) -> Iterator[RunJob]:
             yield replace(step, at_us=step.at_us + 10 * SECOND_US, file=file)
 
 
-def draw_sickness(rng: random.Random, shape: Shape) -> tuple[Shape, list[workload.FallSick]]:
+def draw_sickness(rng: random.Random, shape: ClusterShape) -> tuple[ClusterShape, list[workload.FallSick]]:
     """On some days all lasting hosts have a health check, and in each shift one host fails it: for a short time, or
     until the operator has looked at `status`."""
     if not shape.machines or rng.random() >= SICKNESS_SHARE:
@@ -104,7 +104,7 @@ def _later(events: Iterable[Event], by_us: int) -> Iterator[Event]:
     return (replace(event, at_us=event.at_us + by_us) for event in events)
 
 
-def draw_faults(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[Timed]:
+def draw_faults(dice: Dice, shape: ClusterShape, steps: list[AnyStep]) -> Iterator[Timed]:
     """Draw what goes wrong during the shift that has these steps."""
     for _ in range(dice.one_of(*dice.theme.mishaps)):
         (mishap,) = dice.rng.choices(list(MISHAPS), list(MISHAPS.values()))
@@ -115,7 +115,7 @@ def draw_faults(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[Time
         yield from _draw_failovers(dice, shape, steps)
 
 
-def _draw_failovers(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[Timed]:
+def _draw_failovers(dice: Dice, shape: ClusterShape, steps: list[AnyStep]) -> Iterator[Timed]:
     """Let the masters restart soon after one step, while its effects are under way, and again after the last step.
     So whatever was not stored, or is not resumed, shows during the quiet part of the day."""
     times_us = [step.at_us for step in steps if step.at_us]
@@ -123,14 +123,14 @@ def _draw_failovers(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[
     yield from masters_restart(dice, shape, max(times_us) + 20 * SECOND_US)
 
 
-def draw_retention(rng: random.Random, shape: Shape) -> Shape:
+def draw_retention(rng: random.Random, shape: ClusterShape) -> ClusterShape:
     """On some days the cluster forgets so soon that jobs outlive what it keeps, as they do after a year."""
     if rng.random() >= SHORT_RETENTION_SHARE:
         return shape
     return replace(shape, gc_delay_ms=rng.choice((15_000, 60_000)))
 
 
-def draw_reboots(dice: Dice, shape: Shape) -> tuple[list[AnyStep], list[Timed]]:
+def draw_reboots(dice: Dice, shape: ClusterShape) -> tuple[list[AnyStep], list[Timed]]:
     """Draw an orderly reboot of the lasting hosts: one after another, or all at once and perhaps with the masters."""
     if dice.rng.random() >= REBOOT_SHARE:
         return [], []
@@ -153,7 +153,7 @@ def draw_time_us(dice: Dice, from_s: float, to_s: float) -> int:
     return dice.rng.randrange(round(from_s * 10), round(to_s * 10)) * SECOND_US // 10
 
 
-def draw_shape(dice: Dice) -> Shape:
+def draw_shape(dice: Dice) -> ClusterShape:
     """Draw the masters and the lasting hosts."""
     machines = tuple(
         Machine(
@@ -166,7 +166,7 @@ def draw_shape(dice: Dice) -> Shape:
         )
         for _ in range(dice.one_of(*dice.theme.lasting_hosts))
     )
-    return Shape(
+    return ClusterShape(
         masters=3 if dice.rng.random() < 0.02 else 1,  # three cost four times as much, and most storms have them
         agents=0,
         machines=machines,
@@ -278,7 +278,7 @@ def _orders_for_cron(dice: Dice, file: job_files.File, _start_s: int) -> Iterato
 _ORDERS = {"batch": _orders_for_batch, "service": _orders_for_service, "cron": _orders_for_cron}
 
 
-def draw_settings(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
+def draw_settings(dice: Dice, shape: ClusterShape) -> Iterator[AnyStep]:
     """Draw what is set at the start of the day."""
     if dice.has("quotas", 0.05):
         yield workload.ReserveResources(SECOND_US, dice.rng.randrange(max(1, len(shape.machines))), "b")
@@ -295,7 +295,7 @@ def draw_settings(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
         yield workload.SetWeather(0, **weather)
 
 
-def draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
+def draw_operations(dice: Dice, shape: ClusterShape) -> Iterator[AnyStep]:
     """Draw what operators and providers do in one shift."""
     hosts = max(1, len(shape.machines))
 
@@ -350,39 +350,39 @@ def _draw_rented_hosts(dice: Dice) -> Iterator[AnyStep]:
 # -- mishaps: faults that come together -------------------------------------------------------------------------------
 
 
-def _agents(shape: Shape) -> list[str]:
+def _agents(shape: ClusterShape) -> list[str]:
     """The lasting hosts, or else the first host that will be rented."""
     return shape.hosts()[shape.masters :] or ["agent0"]
 
 
-def switch_restarts(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+def switch_restarts(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
     """No lasting host reaches a master, for a time just below or well above the 25 s after which one is given up."""
     lasts_us = dice.one_of(10, 35, 60, 180) * SECOND_US
     return [Isolate(agent, at_us, lasts_us) for agent in _agents(shape)]
 
 
-def cable_is_pulled(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+def cable_is_pulled(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
     """One host is cut off."""
     return [Isolate(dice.one_of(*_agents(shape)), at_us, dice.one_of(10, 35, 60) * SECOND_US)]
 
 
-def host_dies(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+def host_dies(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
     """One host loses power for good, unless it is the only one."""
     agents = _agents(shape)
     return [Crash(dice.one_of(*agents), at_us, None if len(agents) > 1 else 40 * SECOND_US, machine=True)]
 
 
-def masters_restart(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+def masters_restart(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
     """All masters are killed, and are back at once."""
     return [Crash(master, at_us, dice.one_of(1, 3) * SECOND_US) for master in shape.hosts()[: shape.masters]]
 
 
-def host_dies_with_its_master(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+def host_dies_with_its_master(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
     """A host that also ran the leader loses power. Another leader takes over, and the host's agent stays away."""
     return [*host_dies(dice, shape, at_us), *masters_restart(dice, shape, at_us)]
 
 
-def rolling_reboot(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+def rolling_reboot(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
     """One host after another reboots."""
     down_us = dice.one_of(8, 30) * SECOND_US
     return [
@@ -390,26 +390,26 @@ def rolling_reboot(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
     ]
 
 
-def agents_restart(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+def agents_restart(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
     """All agents are restarted, as in an upgrade, or killed. Their tasks run on."""
     kind = dice.one_of(Stop, Crash)
     return [kind(agent, at_us, dice.one_of(1, 5) * SECOND_US) for agent in _agents(shape)]
 
 
-def bad_minute(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+def bad_minute(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
     """The nemesis strikes masters and lasting hosts at the moments that matter."""
     kinds = tuple(kind for kind in RANDOM_KINDS if kind == "crash" or dice.rng.random() < 0.4)
     seed = dice.rng.getrandbits(30)
     return [RandomFaults(seed, kinds, dice.one_of(2, 6), at_us // 4, 60 * SECOND_US, agents=len(shape.machines))]
 
 
-def cut_off_ephemeral_host(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+def cut_off_ephemeral_host(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
     """A host that has joined later loses its network, for longer than the cluster keeps it, or for less."""
     number = len(shape.machines) + dice.one_of(0, 0, 1)
     return [Isolate(f"agent{number}", at_us, dice.one_of(20, 130, 130) * SECOND_US)]
 
 
-MISHAPS: dict[Callable[[Dice, Shape, int], list[Timed]], float] = {
+MISHAPS: dict[Callable[[Dice, ClusterShape, int], list[Timed]], float] = {
     switch_restarts: 2,
     cable_is_pulled: 3,
     host_dies: 1,

@@ -10,7 +10,7 @@ from ...actors.actor import SECOND_US
 from ...features.optional import has_feature
 from ..cluster import workload
 from ..cluster.workload import AnyStep
-from ..runs.trial import Shape, Trial
+from ..runs.trial import ClusterShape, Trial
 from ..world.faults import AnyFault, Break, Crash, Isolate, RandomFaults
 
 ARRAYS = ((), (), (0, 1, 2), (1, 2, 3, 4), (0, 2, 4))
@@ -115,7 +115,7 @@ INTERFACES = {
 TURNS = ("slurm", "calls", "mesos-api", "slurm", "cron")
 
 
-def _draw_mishap(rng: random.Random, shape: Shape, interface: Interface) -> AnyFault | AnyStep:
+def _draw_mishap(rng: random.Random, shape: ClusterShape, interface: Interface) -> AnyFault | AnyStep:
     at_us = _draw_us(rng, 3, interface.length_s / 2)
     lasts_us = rng.choice((1, 5, 45)) * SECOND_US
     number = rng.randrange(shape.agents)
@@ -139,7 +139,7 @@ def draw_interface_run(seed: int, name: str = "") -> Trial:
     names = [turn for turn in TURNS if turn != "slurm" or has_feature("slurm")]
     interface = INTERFACES[name or random.Random(f"which interface {seed}").choice(names)]
     rng = random.Random(f"interface {seed}")
-    shape = Shape(masters=rng.choice((1, 1, 1, 3)), agents=rng.choice((2, 3)), cpus=2, has_ports=True)
+    shape = ClusterShape(masters=rng.choice((1, 1, 1, 3)), agents=rng.choice((2, 3)), cpus=2, has_ports=True)
     length_us = interface.length_s * SECOND_US
 
     work = list(interface.draw_work(rng))

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from ...actors.actor import SECOND_US
 from ..cluster import workload
 from ..cluster.workload import AnyStep, RunJob
-from ..runs.trial import Machine, Shape, Trial
+from ..runs.trial import ClusterShape, Machine, Trial
 from ..world.faults import AnyFault, Crash, Cut, FullDisk, Isolate, Pause, SlowSync, Stuck
 from . import job_files
 from .job_files import Dice, File
@@ -41,7 +41,7 @@ def draw_lasting_fault(seed: int) -> Trial:
     masters = 3 if rng.random() < MASTERS_SHARE else 1
     racks = "ab" if masters == 3 else rng.choice(("ab", "ab", "aab"))
     machines = tuple(Machine(resources=job_files.resources(rng.choice((2, 4, 4))), rack=rack) for rack in racks)
-    shape = Shape(masters=masters, agents=0, machines=machines, preemption_min_age_ms=10_000)
+    shape = ClusterShape(masters=masters, agents=0, machines=machines, preemption_min_age_ms=10_000)
     if masters == 3:
         faults = _draw_fault_of_master(rng, shape.hosts()[:masters], at_us, SHORT_S * SECOND_US)
         bad_us = at_us + SHORT_S * SECOND_US

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from ...actors.actor import SECOND_US
 from ..cluster import workload
 from ..cluster.workload import AnyStep
-from ..runs.trial import Machine, Shape, Trial
+from ..runs.trial import ClusterShape, Machine, Trial
 from ..world.faults import Crash, Isolate, Timed
 from .job_files import ENDLESS_S, File, command, resources
 
@@ -51,7 +51,7 @@ def _draw_jobs(rng: random.Random) -> Iterator[AnyStep]:
         yield workload.RunJob((3 + number) * SECOND_US, file, rng.choice(("ann", "al")))
 
 
-def _draw_faults(rng: random.Random, shape: Shape, lost_us: int, back_us: int) -> Iterator[Timed]:
+def _draw_faults(rng: random.Random, shape: ClusterShape, lost_us: int, back_us: int) -> Iterator[Timed]:
     """A host returns late, restarts or never returns. Masters restart around the release."""
     match rng.choice(("none", "late", "restarted", "dead")):
         case "late":
@@ -70,7 +70,7 @@ def draw_restore(seed: int) -> Trial:
     """Return the trial of a seed that has a restore."""
     rng = random.Random(f"restore {seed}")
     machine = Machine(resources=resources(rng.choice((2, 3, 4))), invited=rng.random() < 0.5)
-    shape = Shape(masters=rng.choice((1, 1, 3)), agents=0, machines=(machine,) * rng.choice((2, 3)))
+    shape = ClusterShape(masters=rng.choice((1, 1, 3)), agents=0, machines=(machine,) * rng.choice((2, 3)))
 
     restore = workload.RestoreBackup(_draw_us(rng, 12, 35), _draw_us(rng, 5, 90), _draw_us(rng, 2, 25))
     lost_us = restore.at_us + restore.after_us

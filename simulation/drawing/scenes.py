@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ...actors.actor import SECOND_US
 from ..cluster import workload
 from ..cluster.workload import AnyStep, RunJob
-from ..runs.trial import Shape, Trial
+from ..runs.trial import ClusterShape, Trial
 from ..world.faults import FullDisk, Launch, Stuck, Timed
 from . import days, file_details, job_files
 from .days import MISHAPS_S, draw_time_us
@@ -73,7 +73,7 @@ def draw_scene(seed: int) -> Trial:
     )
 
 
-def _with_large_disks(shape: Shape) -> Shape:
+def _with_large_disks(shape: ClusterShape) -> ClusterShape:
     machines = (
         replace(machine, resources=machine.resources.replace("disk:1024", f"disk:{TEAM_DISK_MIB}"))
         for machine in shape.machines
@@ -96,7 +96,7 @@ def _draw_moves(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
             yield workload.MoveVolume(draw_time_us(dice, *MISHAPS_S), f"{job.file['name']}.data.0")
 
 
-def _draw_hampered_host(dice: Dice, shape: Shape) -> Iterator[Timed]:
+def _draw_hampered_host(dice: Dice, shape: ClusterShape) -> Iterator[Timed]:
     """Sometimes a host still answers, but its disk is full or its launcher stands still."""
     if dice.rng.random() < 0.25:
         kind = FullDisk if dice.one_of("disk", "launcher") == "disk" else Stuck
@@ -104,7 +104,7 @@ def _draw_hampered_host(dice: Dice, shape: Shape) -> Iterator[Timed]:
         yield kind(host, draw_time_us(dice, 3, 60), dice.one_of(10, 45, 90) * SECOND_US)
 
 
-def _draw_spoilt_launches(dice: Dice, shape: Shape) -> Iterator[Launch]:
+def _draw_spoilt_launches(dice: Dice, shape: ClusterShape) -> Iterator[Launch]:
     """Sometimes one host spoils several launches in a row, while the other host works."""
     if dice.rng.random() < 0.12:
         host = dice.one_of(*shape.hosts()[shape.masters :])

@@ -15,7 +15,7 @@ from ...actors.actor import SECOND_US
 from ...features.optional import has_feature
 from ..cluster import workload
 from ..cluster.workload import AnyStep
-from ..runs.trial import Shape, Trial
+from ..runs.trial import ClusterShape, Trial
 from ..world.faults import BREAKDOWNS, BitRot, Clock, Copy, Crash, Pause, RandomFaults, Stall, Timed
 from ..world.plan import Chances, SeededPlan
 from . import short_work
@@ -119,7 +119,7 @@ def draw_storm(seed: int) -> tuple[Trial, SeededPlan]:
     """Return the trial of a seed, and the plan that draws its faults during the run. The enabled kinds of fault are
     also random (swarm testing), because enabling all of them hides bugs that a subset reveals."""
     rng = random.Random(f"trial {seed}")
-    shape = Shape(
+    shape = ClusterShape(
         masters=rng.choice((1, 3, 3, 3, 5)),
         agents=rng.randrange(1, 6),
         cpus=rng.choice((2, 4, 8)),

@@ -7,11 +7,11 @@ from itertools import pairwise
 
 from .demand import has_ended_as_asked, may_have_failed, succeeded
 from .facts import FRESH_S, IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, REQUEUE_STATUS, Facts, Instance
-from .files import BatchFile, Group, split_condition
+from .files import BatchFile, TaskSection, split_condition
 from .needs import may_lack_needs
 from .outages import RECOVERY_S
 from .promises import Breach, Exemption, Promise
-from .record import NEVER, EndedBy, Job, Process, TroubleKind
+from .record import NEVER, EndedBy, JobTrace, Process, TroubleKind
 
 MAX_CUT_OFFS = 10
 """So many ends of hosts under a task that had started late count as one time limit (docs/operate/pools.md)."""
@@ -28,7 +28,7 @@ def check_batches(facts: Facts) -> Iterator[Breach]:
     """Yield the breaches of all batches."""
     for instance, attempts in facts.attempts.items():
         group = facts.shape_of(attempts[0])
-        if isinstance(group, Group):
+        if isinstance(group, TaskSection):
             yield from _check_attempts(facts, instance, group, attempts)
             yield from _check_late_starts(facts, instance, attempts)
             yield from _check_replaced(facts, instance, attempts)
@@ -53,7 +53,7 @@ def check_batches(facts: Facts) -> Iterator[Breach]:
 # -- one instance -----------------------------------------------------------------------------------------------------
 
 
-def _check_attempts(facts: Facts, instance: Instance, group: Group, attempts: list[Process]) -> Iterator[Breach]:
+def _check_attempts(facts: Facts, instance: Instance, group: TaskSection, attempts: list[Process]) -> Iterator[Breach]:
     if instance.number not in group.chosen:
         yield Breach(Promise.SUCCESS_COUNTS_ONCE, attempts[0].start_s, f"{instance} ran, and was not asked for")
 
@@ -95,7 +95,7 @@ def _check_replaced(facts: Facts, instance: Instance, attempts: list[Process]) -
 
 
 def _excuse_of_repeat(
-    facts: Facts, instance: Instance, group: Group, earlier: Process, later: Process
+    facts: Facts, instance: Instance, group: TaskSection, earlier: Process, later: Process
 ) -> Exemption | None:
     if group.gang:
         peers = [process for process in facts.of_group(instance.job, group) if process.start_s < later.start_s - 0.5]
@@ -142,7 +142,7 @@ def _has_met_lost_gpu(facts: Facts, attempt: Process) -> bool:
     return "gpus" in attempt.amounts and any(attempt.start_s <= time_s <= attempt.end_s for time_s in losses_s)
 
 
-def _check_restarts(facts: Facts, instance: Instance, group: Group, attempts: list[Process]) -> Iterator[Breach]:
+def _check_restarts(facts: Facts, instance: Instance, group: TaskSection, attempts: list[Process]) -> Iterator[Breach]:
     undisturbed = (attempt for attempt in attempts[:-1] if attempt.ordered_s == NEVER)
     heard = [attempt for attempt in undisturbed if not facts.may_be_given_up(attempt, NEVER)]
     own = [attempt for attempt in heard if facts.has_failed(attempt) and attempt.ended_by is not EndedBy.AGENT]
@@ -183,7 +183,7 @@ def _is_from_hosts_start(facts: Facts, process: Process) -> bool:
 # -- the whole batch --------------------------------------------------------------------------------------------------
 
 
-def _check_outcome(facts: Facts, job: Job, file: BatchFile) -> Iterator[Breach]:
+def _check_outcome(facts: Facts, job: JobTrace, file: BatchFile) -> Iterator[Breach]:
     if job.outcome == "finished":
         for group in file.task:
             is_skippable = _may_be_skipped(file, group)
@@ -199,7 +199,7 @@ def _check_outcome(facts: Facts, job: Job, file: BatchFile) -> Iterator[Breach]:
         yield Breach(Promise.OUTCOMES_ARE_TRUE, job.ended_s, text)
 
 
-def _may_be_skipped(file: BatchFile, group: Group) -> bool:
+def _may_be_skipped(file: BatchFile, group: TaskSection) -> bool:
     groups = {other.name: other for other in file.task}
     dependencies = list(map(split_condition, group.after))
     if any(condition == "failed" for _, condition in (*dependencies, *map(split_condition, file.after))):
@@ -207,12 +207,12 @@ def _may_be_skipped(file: BatchFile, group: Group) -> bool:
     return any(_may_be_skipped(file, groups[name]) for name, _ in dependencies)
 
 
-def _has_whole_success(facts: Facts, job: Job, group: Group) -> bool:
+def _has_whole_success(facts: Facts, job: JobTrace, group: TaskSection) -> bool:
     attempts = [facts.attempts[Instance(job, group.name, index)] for index in group.chosen]
     return all(of_rank[-1].has_succeeded for of_rank in attempts) or not facts.is_calm(job.submitted_s, job.ended_s)
 
 
-def _may_end_unfinished(facts: Facts, job: Job, file: BatchFile) -> bool:
+def _may_end_unfinished(facts: Facts, job: JobTrace, file: BatchFile) -> bool:
     if job.ordered_s("cancel", "cancel-task") <= job.ended_s or file.after or file.parent:
         return True
     if any(not group.is_foreseeable for group in file.task) or facts.record.time_limits:
@@ -230,7 +230,7 @@ def _may_end_unfinished(facts: Facts, job: Job, file: BatchFile) -> bool:
     return may_have_failed(facts, job, job.ended_s)
 
 
-def _check_end(facts: Facts, job: Job, file: BatchFile) -> Iterator[Breach]:
+def _check_end(facts: Facts, job: JobTrace, file: BatchFile) -> Iterator[Breach]:
     """A batch whose instances have all succeeded ends."""
     processes = facts.of_job[job]
     if not processes or any(group.chosen - succeeded(facts, job, group, NEVER) or group.gang for group in file.task):
@@ -247,7 +247,7 @@ def _check_end(facts: Facts, job: Job, file: BatchFile) -> Iterator[Breach]:
 # -- order ------------------------------------------------------------------------------------------------------------
 
 
-def _check_release(facts: Facts, job: Job) -> Iterator[Breach]:
+def _check_release(facts: Facts, job: JobTrace) -> Iterator[Breach]:
     for process in facts.of_job[job] if len(job.versions) > 1 else facts.of_job[job][:1]:
         from_s = facts.decided_after_s(process.start_s) - QUEUE_S
         files = [file for file in facts.files(job, from_s, process.start_s) if isinstance(file, BatchFile)]
@@ -263,7 +263,7 @@ def _check_release(facts: Facts, job: Job) -> Iterator[Breach]:
                 return
 
 
-def _check_dependencies(facts: Facts, job: Job, file: BatchFile, group: Group) -> Iterator[Breach]:
+def _check_dependencies(facts: Facts, job: JobTrace, file: BatchFile, group: TaskSection) -> Iterator[Breach]:
     processes = facts.of_group(job, group) if group.after else []
     for name, condition in map(split_condition, group.after if processes else ()):
         other = next(other for other in file.task if other.name == name)
@@ -274,7 +274,7 @@ def _check_dependencies(facts: Facts, job: Job, file: BatchFile, group: Group) -
                 return
 
 
-def _is_met(facts: Facts, job: Job, other: Group, condition: str, process: Process) -> bool:
+def _is_met(facts: Facts, job: JobTrace, other: TaskSection, condition: str, process: Process) -> bool:
     time_s = process.start_s
     if condition == "same-index":
         attempts = facts.attempts.get(Instance(job, other.name, process.index), ())
@@ -293,12 +293,12 @@ def _is_met(facts: Facts, job: Job, other: Group, condition: str, process: Proce
     return has_failed or (condition == "ended" and (is_done or _may_be_skipped_in(job, other)))
 
 
-def _may_be_skipped_in(job: Job, group: Group) -> bool:
+def _may_be_skipped_in(job: JobTrace, group: TaskSection) -> bool:
     assert isinstance(job.file, BatchFile)
     return _may_be_skipped(job.file, group)
 
 
-def _check_max_running(facts: Facts, job: Job, group: Group) -> Iterator[Breach]:
+def _check_max_running(facts: Facts, job: JobTrace, group: TaskSection) -> Iterator[Breach]:
     if not group.max_running and len(job.versions) == 1:
         return
     running: list[Process] = []
@@ -315,7 +315,7 @@ def _check_max_running(facts: Facts, job: Job, group: Group) -> Iterator[Breach]
                 return
 
 
-def _check_gang(facts: Facts, job: Job, group: Group) -> Iterator[Breach]:
+def _check_gang(facts: Facts, job: JobTrace, group: TaskSection) -> Iterator[Breach]:
     processes = facts.of_group(job, group)
     for process in processes:
         from_s = process.start_s - IN_FLIGHT_S

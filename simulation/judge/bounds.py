@@ -7,10 +7,10 @@ from collections import Counter
 from collections.abc import Iterator
 
 from .facts import IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, PATIENCE_S, Facts, is_within
-from .files import Group, ServiceFile, Shape, seconds
+from .files import ServiceFile, TaskNeeds, TaskSection, seconds
 from .outages import RECOVERY_S
 from .promises import Breach, Exemption, Promise
-from .record import NEVER, Host, Job, JobOrder, Process
+from .record import NEVER, Host, JobOrder, JobTrace, Process
 
 SLOW_CLOCK = 1.1
 """How much longer than asked a timer may take in true time, since a host's clock may run slow."""
@@ -73,7 +73,7 @@ def _conflict(facts: Facts, process: Process, other: Process) -> str:
         return f"{both} were given the same port of {process.host}"
 
     shapes = (facts.shape_of(process), facts.shape_of(other))
-    is_exclusive = any(isinstance(shape, Group) and shape.exclusive for shape in shapes)
+    is_exclusive = any(isinstance(shape, TaskSection) and shape.exclusive for shape in shapes)
     if is_exclusive and not facts.is_daemon(process) and not facts.is_daemon(other):
         return f"{both} shared {process.host}, although one is exclusive"
     return ""
@@ -112,14 +112,14 @@ def _check_limit(facts: Facts, role: str, user: str | None = None) -> Iterator[B
                 return
 
 
-def _shapes_of(facts: Facts, job: Job, process: Process) -> list[Shape]:
+def _shapes_of(facts: Facts, job: JobTrace, process: Process) -> list[TaskNeeds]:
     """The versions that the process may be of."""
     shape = facts.shape_of(process)
     assert shape is not None
-    return [shape] if isinstance(shape, Group) else list(facts.service_files(job, 0, process.start_s))
+    return [shape] if isinstance(shape, TaskSection) else list(facts.service_files(job, 0, process.start_s))
 
 
-def _check_placement(facts: Facts, job: Job, process: Process) -> Iterator[Breach]:
+def _check_placement(facts: Facts, job: JobTrace, process: Process) -> Iterator[Breach]:
     host = facts.hosts[process.host]
     shapes = _shapes_of(facts, job, process)
     name = facts.instance_of[process]
@@ -135,7 +135,7 @@ def _check_placement(facts: Facts, job: Job, process: Process) -> Iterator[Breac
             yield Breach(Promise.PLACEMENT_HOLDS, process.start_s, f"{name} started on {host.name}, which was cordoned")
 
 
-def _check_distances(facts: Facts, job: Job) -> Iterator[Breach]:
+def _check_distances(facts: Facts, job: JobTrace) -> Iterator[Breach]:
     file = job.file
     if not any(shape.distances for shape in ([file] if isinstance(file, ServiceFile) else file.task)):
         return
@@ -162,9 +162,13 @@ def _check_distances(facts: Facts, job: Job) -> Iterator[Breach]:
                 return
 
 
-def _check_time_limit(facts: Facts, job: Job, process: Process) -> Iterator[Breach]:
+def _check_time_limit(facts: Facts, job: JobTrace, process: Process) -> Iterator[Breach]:
     group = facts.shape_of(process)
-    if not isinstance(group, Group) or process.works_until_s - process.start_s < IN_FLIGHT_S or facts.has_wrong_clock():
+    if (
+        not isinstance(group, TaskSection)
+        or process.works_until_s - process.start_s < IN_FLIGHT_S
+        or facts.has_wrong_clock()
+    ):
         return
     limits_s = [version.time_limit_s for version in facts.groups(job, group.name, process.start_s - PATIENCE_S, NEVER)]
     if len(limits_s) == 1 and not limits_s[0]:
@@ -184,7 +188,7 @@ def _check_time_limit(facts: Facts, job: Job, process: Process) -> Iterator[Brea
 def _check_idle_limit(facts: Facts, process: Process) -> Iterator[Breach]:
     """The ledger has neither the use of GPUs and sidecars nor the traffic of sessions, which can keep a task active."""
     group = facts.shape_of(process)
-    if not isinstance(group, Group) or not process.is_idle or "gpus" in process.amounts or group.sidecar:
+    if not isinstance(group, TaskSection) or not process.is_idle or "gpus" in process.amounts or group.sidecar:
         return
     limit_s = seconds(group.idle_limit)
     if not limit_s or process.has_had_session or facts.has_wrong_clock():
@@ -199,7 +203,7 @@ def _check_idle_limit(facts: Facts, process: Process) -> Iterator[Breach]:
         yield Breach(Promise.LIMITS_HOLD, due_s, text)
 
 
-def _default_limit_s(facts: Facts, job: Job) -> float:
+def _default_limit_s(facts: Facts, job: JobTrace) -> float:
     """The limit that the operator has given the job's role once and for all, before the job came; 0 if none."""
     orders = facts.record.time_limits
     if len(orders) != 1 or orders[0].done_s > job.submitted_s:
@@ -209,7 +213,7 @@ def _default_limit_s(facts: Facts, job: Job) -> float:
     return (limit.default_ms or limit.max_ms) / 1_000 if is_covered else 0
 
 
-def _check_leftovers(facts: Facts, job: Job) -> Iterator[Breach]:
+def _check_leftovers(facts: Facts, job: JobTrace) -> Iterator[Breach]:
     """A job's processes end with the job, with its parent, and when somebody has been told that they are killed."""
     parent = facts.job_with_id.get(job.file.parent)
     orders = [order for order in job.orders if order.verb == "cancel"]
@@ -230,7 +234,7 @@ def _check_leftovers(facts: Facts, job: Job) -> Iterator[Breach]:
             return
 
 
-def _withdrawal_of(job: Job, removal: JobOrder) -> Exemption | None:
+def _withdrawal_of(job: JobTrace, removal: JobOrder) -> Exemption | None:
     """Whether the service has accepted a file after this order."""
     is_applied = any(version.sent_s > removal.sent_s and version.done_s < NEVER for version in job.versions)
     return Exemption.APPLIED_AGAIN if is_applied else None

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from .facts import Facts, Instance
-from .files import BatchFile, Group, ServiceFile, split_condition
+from .files import BatchFile, ServiceFile, TaskSection, split_condition
 from .needs import host_of_mounts, host_of_volume, may_be_refused, may_lack_needs
 from .outages import RECOVERY_S
-from .record import EndedBy, Job, Process
+from .record import EndedBy, JobTrace, Process
 from .room import Request
 
 
-def sure_requests(facts: Facts, job: Job, from_s: float, to_s: float) -> list[Request]:
+def sure_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> list[Request]:
     """What the job certainly waited for all the time in between, and was free to start."""
     if not (facts.is_wanted(job, from_s) and facts.is_wanted(job, to_s)) or facts.may_be_orphan(job, to_s):
         return []
@@ -28,7 +28,7 @@ def sure_requests(facts: Facts, job: Job, from_s: float, to_s: float) -> list[Re
     return list(_sure_of_service(facts, job, file, from_s, to_s))
 
 
-def possible_requests(facts: Facts, job: Job, from_s: float, to_s: float) -> list[Request]:
+def possible_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> list[Request]:
     """What the job may have waited for at some time in between."""
     if job.submitted_s > to_s or job.ended_s < from_s:
         return []
@@ -42,7 +42,7 @@ def possible_requests(facts: Facts, job: Job, from_s: float, to_s: float) -> lis
     return requests
 
 
-def _request_of(job: Job, file: BatchFile, group: Group) -> Request:
+def _request_of(job: JobTrace, file: BatchFile, group: TaskSection) -> Request:
     workers = [service for service in file.service if service.fewest]
     return Request(job, group, len(group.chosen) if group.gang else 1, workers)
 
@@ -56,20 +56,20 @@ def _stays(facts: Facts, process: Process, from_s: float, to_s: float) -> bool:
 # -- batches ----------------------------------------------------------------------------------------------------------
 
 
-def succeeded(facts: Facts, job: Job, group: Group, time_s: float) -> set[int]:
+def succeeded(facts: Facts, job: JobTrace, group: TaskSection, time_s: float) -> set[int]:
     """The indexes of the group's instances that have succeeded by then."""
     return {
         process.index for process in facts.of_group(job, group) if process.has_succeeded and process.end_s <= time_s
     }
 
 
-def may_have_failed(facts: Facts, job: Job, time_s: float, besides: Process | None = None) -> bool:
+def may_have_failed(facts: Facts, job: JobTrace, time_s: float, besides: Process | None = None) -> bool:
     """Whether an instance may have used up its retries, or have been lost too often. The end of `besides` does not
     count, so that a kill cannot be its own cause."""
     return any(possible_failures(facts, job, time_s, besides)) or facts.has_spoilt_launches(job.submitted_s, time_s)
 
 
-def possible_failures(facts: Facts, job: Job, time_s: float, besides: Process | None = None) -> Iterator[Instance]:
+def possible_failures(facts: Facts, job: JobTrace, time_s: float, besides: Process | None = None) -> Iterator[Instance]:
     """Yield the instances that may have been refused, or have failed by the ledger, in any order."""
     yield from _possible_refusals(facts, job)
     for instance in {facts.instance_of[process] for process in facts.of_job[job] if not process.has_succeeded}:
@@ -87,7 +87,7 @@ def possible_failures(facts: Facts, job: Job, time_s: float, besides: Process | 
             yield instance
 
 
-def _possible_refusals(facts: Facts, job: Job) -> Iterator[Instance]:
+def _possible_refusals(facts: Facts, job: JobTrace) -> Iterator[Instance]:
     """Yield the instances that never start, and whose file gives a reason for that."""
     for group in job.file.task if isinstance(job.file, BatchFile) else ():
         if may_be_refused(facts, job, group):
@@ -107,7 +107,7 @@ def _has_lost_a_peer(rank: Process, peers: list[Process]) -> bool:
     return any(rank.start_s < peer.signalled_s < rank.works_until_s for peer in taken)
 
 
-def _sure_of_batch(facts: Facts, job: Job, file: BatchFile, from_s: float, to_s: float) -> Iterator[Request]:
+def _sure_of_batch(facts: Facts, job: JobTrace, file: BatchFile, from_s: float, to_s: float) -> Iterator[Request]:
     if file.hold or file.start_at - facts.record.epoch_s > from_s or job.ordered_s("cancel-task") <= to_s:
         return
     if facts.may_be_held(job, from_s, to_s):
@@ -137,7 +137,7 @@ def has_ended_as_asked(facts: Facts, text: str, time_s: float) -> bool:
     return condition == "ended" or other.outcome.startswith(condition)
 
 
-def _free_to_start(facts: Facts, job: Job, file: BatchFile, group: Group, time_s: float) -> set[int]:
+def _free_to_start(facts: Facts, job: JobTrace, file: BatchFile, group: TaskSection, time_s: float) -> set[int]:
     """The indexes whose `after` holds, in a batch in which nothing has failed."""
     indexes = set(group.chosen)
     for name, condition in map(split_condition, group.after):
@@ -150,7 +150,7 @@ def _free_to_start(facts: Facts, job: Job, file: BatchFile, group: Group, time_s
     return indexes
 
 
-def _reported_successes(facts: Facts, job: Job, group: Group, time_s: float) -> set[int]:
+def _reported_successes(facts: Facts, job: JobTrace, group: TaskSection, time_s: float) -> set[int]:
     """Like `succeeded`, without the ends that a host may have taken into its absence."""
     ended = (process for process in facts.of_group(job, group) if process.has_succeeded and process.end_s <= time_s)
     return {
@@ -160,7 +160,7 @@ def _reported_successes(facts: Facts, job: Job, group: Group, time_s: float) -> 
     }
 
 
-def _may_wait(facts: Facts, job: Job, group: Group, from_s: float, to_s: float) -> bool:
+def _may_wait(facts: Facts, job: JobTrace, group: TaskSection, from_s: float, to_s: float) -> bool:
     staying = 0
     settled = 0
     for index in group.chosen:
@@ -176,7 +176,7 @@ def _may_wait(facts: Facts, job: Job, group: Group, from_s: float, to_s: float) 
 # -- services ---------------------------------------------------------------------------------------------------------
 
 
-def _sure_of_service(facts: Facts, job: Job, file: ServiceFile, from_s: float, to_s: float) -> Iterator[Request]:
+def _sure_of_service(facts: Facts, job: JobTrace, file: ServiceFile, from_s: float, to_s: float) -> Iterator[Request]:
     # After a rollback, which version runs is the cluster's choice.
     shapes = [version.file for version in job.versions if isinstance(version.file, ServiceFile)]
     is_alike = all(_is_placed_alike(version, file) for version in shapes)
@@ -202,7 +202,7 @@ def _is_placed_alike(file: ServiceFile, other: ServiceFile) -> bool:
 
 
 def _sure_of_volume_user(
-    facts: Facts, job: Job, file: ServiceFile, running: list[Process], time_s: float
+    facts: Facts, job: JobTrace, file: ServiceFile, running: list[Process], time_s: float
 ) -> Iterator[Request]:
     """A copy runs where its volumes are, by Exemption.AWAITS_VOLUME."""
     if file.every_host or len(running) >= file.fewest or (file.volume and file.mounts):
@@ -229,7 +229,9 @@ def _has_its_driver(facts: Facts, file: ServiceFile, from_s: float, to_s: float)
     return any(_stays(facts, driver, from_s, to_s) for driver in facts.of_job[parent])
 
 
-def _possible_of_service(facts: Facts, job: Job, file: ServiceFile, from_s: float, to_s: float) -> Iterator[Request]:
+def _possible_of_service(
+    facts: Facts, job: JobTrace, file: ServiceFile, from_s: float, to_s: float
+) -> Iterator[Request]:
     staying = [process for process in facts.of_job[job] if _stays(facts, process, from_s, to_s)]
     replaced_s = max((order.sent_s for order in (*job.versions[1:], *job.orders) if order.sent_s <= to_s), default=0)
     needs_replacement = any(

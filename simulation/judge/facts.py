@@ -14,9 +14,9 @@ from ...protocol.messages.hosts import Pool
 from ...protocol.messages.quotas import Quota
 from ...protocol.validation.quotas import lineage
 from .calm import Calms
-from .files import BatchFile, Group, JobFile, ServiceFile, Shape
+from .files import BatchFile, JobFile, ServiceFile, TaskNeeds, TaskSection
 from .outages import RECOVERY_S, ridden_out
-from .record import NEVER, Cordon, EndedBy, Host, Job, Process, Record, Trouble, TroubleKind, in_force
+from .record import NEVER, Cordon, EndedBy, Host, JobTrace, Process, Record, Trouble, TroubleKind, in_force
 
 RECONNECT_S = 10
 """How long an agent takes to find the leader after a short outage."""
@@ -45,7 +45,7 @@ OF_HOST = (TroubleKind.AWAY, TroubleKind.LOSS, TroubleKind.MESSAGE, TroubleKind.
 class Instance(NamedTuple):
     """One instance of a batch, or one copy of a service, for which `group` is empty."""
 
-    job: Job
+    job: JobTrace
     group: str
     number: int
 
@@ -63,13 +63,13 @@ class Facts:
         self.batches = [(job, job.file) for job in record.jobs if isinstance(job.file, BatchFile)]
         self.services = [(job, job.file) for job in record.jobs if isinstance(job.file, ServiceFile)]
         self.on_host: dict[str, list[Process]] = defaultdict(list)
-        self.of_job: dict[Job, list[Process]] = defaultdict(list)
+        self.of_job: dict[JobTrace, list[Process]] = defaultdict(list)
         """A job's processes without its helpers, in the order of their starts."""
         self.helpers: dict[tuple[str, str], list[Process]] = defaultdict(list)
         """(job's id, main task's id) -> its sidecars and init steps."""
         self.attempts: dict[Instance, list[Process]] = defaultdict(list)
         self.instance_of: dict[Process, Instance] = {}
-        self._shapes: dict[Process, Shape] = {}
+        self._shapes: dict[Process, TaskNeeds] = {}
         for process in record.processes:
             self._add_process(process)
 
@@ -91,7 +91,7 @@ class Facts:
         shape = job.file.group_of(process.task_id) if isinstance(job.file, BatchFile) else job.file
         if shape is None:
             return
-        instance = Instance(job, shape.name if isinstance(shape, Group) else "", process.index)
+        instance = Instance(job, shape.name if isinstance(shape, TaskSection) else "", process.index)
         self.of_job[job].append(process)
         self.attempts[instance].append(process)
         self.instance_of[process] = instance
@@ -99,45 +99,45 @@ class Facts:
 
     # -- jobs -------------------------------------------------------------------------------------------------------
 
-    def job_of(self, process: Process) -> Job | None:
+    def job_of(self, process: Process) -> JobTrace | None:
         """None for a process of a framework without a job file."""
         return self.job_with_id.get(process.job_id)
 
-    def shape_of(self, process: Process) -> Shape | None:
+    def shape_of(self, process: Process) -> TaskNeeds | None:
         """Its group or service, as first submitted."""
         return self._shapes.get(process)
 
-    def of_group(self, job: Job, group: Shape) -> list[Process]:
+    def of_group(self, job: JobTrace, group: TaskNeeds) -> list[Process]:
         """The attempts of a group's instances, or of a service's copies."""
         return [process for process in self.of_job[job] if self._shapes[process].name == group.name]
 
-    def files(self, job: Job, from_s: float, to_s: float) -> list[JobFile]:
+    def files(self, job: JobTrace, from_s: float, to_s: float) -> list[JobFile]:
         """The versions of the job's file that may have been in force in between."""
         if len(job.versions) == 1:
             return [job.file]
         return [version.file for version in in_force(job.versions, from_s, to_s)] or [job.file]
 
-    def service_files(self, job: Job, from_s: float, to_s: float) -> list[ServiceFile]:
+    def service_files(self, job: JobTrace, from_s: float, to_s: float) -> list[ServiceFile]:
         return [file for file in self.files(job, from_s, to_s) if isinstance(file, ServiceFile)]
 
-    def groups(self, job: Job, name: str, from_s: float, to_s: float) -> list[Group]:
+    def groups(self, job: JobTrace, name: str, from_s: float, to_s: float) -> list[TaskSection]:
         """The versions of one group that may have been in force in between."""
         files = (file for file in self.files(job, from_s, to_s) if isinstance(file, BatchFile))
         return [group for file in files for group in file.task if group.name == name]
 
-    def is_wanted(self, job: Job, time_s: float) -> bool:
+    def is_wanted(self, job: JobTrace, time_s: float) -> bool:
         """Whether the cluster has accepted the job, and neither the job nor its parent has been ended."""
         if not job.accepted_s <= time_s < min(job.ended_s, job.ordered_s("cancel", "remove")):
             return False
         parent = self.job_with_id.get(job.file.parent)
         return not job.file.parent or (parent is not None and self.is_wanted(parent, time_s))
 
-    def may_be_held(self, job: Job, from_s: float, to_s: float) -> bool:
+    def may_be_held(self, job: JobTrace, from_s: float, to_s: float) -> bool:
         """Whether a restore may hold the batch at some time in between, by Exemption.HELD_BY_RESTORE."""
         restores = (restore for restore in self.record.restores if job.submitted_s <= restore.backup_s)
         return any(restore.lost_s <= to_s and from_s <= restore.release.done_s for restore in restores)
 
-    def may_be_orphan(self, job: Job, time_s: float) -> bool:
+    def may_be_orphan(self, job: JobTrace, time_s: float) -> bool:
         """Whether a restore may have lost the job's definition by then, by Exemption.NEWER_THAN_BACKUP."""
         restores = (restore for restore in self.record.restores if restore.backup_s < job.accepted_s)
         return any(job.submitted_s <= restore.lost_s <= time_s for restore in restores)
@@ -151,7 +151,7 @@ class Facts:
     def has_had_whole_lifetime(self, process: Process) -> bool:
         """Whether a batch's task has run on a pool's host from that host's start until the end of its `lifetime`."""
         host = self.hosts[process.host]
-        if "pool" not in host.attributes or host.ends_s == NEVER or not isinstance(self.shape_of(process), Group):
+        if "pool" not in host.attributes or host.ends_s == NEVER or not isinstance(self.shape_of(process), TaskSection):
             return False
         fifth_s = (host.ends_s - host.since_s) / 5
         is_from_start = self._launched_s(process) <= host.since_s + min(FRESH_S, fifth_s) + IN_FLIGHT_S

@@ -52,7 +52,7 @@ class Distance(NamedTuple):
     most: int
 
 
-class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
+class TaskNeeds(msgspec.Struct, kw_only=True, dict=True, eq=False):
     """What one task needs."""
 
     name: str = ""
@@ -163,7 +163,7 @@ class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
         return is_allowed and all(distance.attribute in attributes for distance in self.distances)
 
 
-class Group(Shape, kw_only=True, dict=True, eq=False):
+class TaskSection(TaskNeeds, kw_only=True, dict=True, eq=False):
     """A `[[task]]` of a batch."""
 
     instances: int = 1
@@ -221,7 +221,7 @@ class Update(msgspec.Struct, kw_only=True):
     canary: int = 0
 
 
-class ServiceFile(Shape, kw_only=True, dict=True, eq=False):
+class ServiceFile(TaskNeeds, kw_only=True, dict=True, eq=False):
     """The file of a service."""
 
     role: str = "*"
@@ -274,7 +274,7 @@ class BatchFile(msgspec.Struct, kw_only=True, eq=False):
     """The file of a batch."""
 
     name: str
-    task: tuple[Group, ...]
+    task: tuple[TaskSection, ...]
     role: str = "*"
     priority: int = 0
     nice: int = 0
@@ -285,7 +285,7 @@ class BatchFile(msgspec.Struct, kw_only=True, eq=False):
     start_at: int = 0
     service: tuple[ServiceFile, ...] = ()
 
-    def group_of(self, task_id: str) -> Group | None:
+    def group_of(self, task_id: str) -> TaskSection | None:
         """The group of a task, whose id begins with the group's name."""
         groups = (group for group in self.task if task_id.startswith(f"{group.name}."))
         return max(groups, key=lambda group: len(group.name), default=None)

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from .demand import possible_requests
 from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
-from .files import BatchFile, Group, ServiceFile, seconds
+from .files import BatchFile, ServiceFile, TaskSection, seconds
 from .promises import Breach, Exemption, Promise
 from .readiness import could_take_over, was_serving
-from .record import NEVER, EndedBy, Job, Process, TroubleKind
-from .room import LEAVING_S, Request, Room
+from .record import NEVER, EndedBy, JobTrace, Process, TroubleKind
+from .room import LEAVING_S, Request, Vacancies
 from .sweeps import excuse_of_stop
 from .waiting import may_be_planned_on
 
@@ -46,7 +46,7 @@ def _breach_of(facts: Facts, process: Process) -> Breach:
     return Breach(Promise.KILLS_HAVE_CAUSES, process.signalled_s, text)
 
 
-def cause_of(facts: Facts, job: Job, process: Process) -> Exemption | None:
+def cause_of(facts: Facts, job: JobTrace, process: Process) -> Exemption | None:
     """Return the reason for which the documents allow this kill, if there is one."""
     if cause := _cause_in_orders(facts, job, process) or _cause_on_host(facts, process):
         return cause
@@ -54,12 +54,12 @@ def cause_of(facts: Facts, job: Job, process: Process) -> Exemption | None:
         return _cause_of_preemption(facts, job, process)
 
     shape = facts.shape_of(process)
-    if isinstance(shape, Group):
+    if isinstance(shape, TaskSection):
         return _cause_in_batch(facts, job, shape, process)
     return _cause_in_service(facts, job, process)
 
 
-def _cause_in_orders(facts: Facts, job: Job, process: Process) -> Exemption | None:
+def _cause_in_orders(facts: Facts, job: JobTrace, process: Process) -> Exemption | None:
     time_s = process.signalled_s
     if job.ordered_s("cancel", "remove") <= time_s:
         return Exemption.CANCELLED
@@ -75,7 +75,7 @@ def _cause_in_orders(facts: Facts, job: Job, process: Process) -> Exemption | No
     return None
 
 
-def _has_lost_parent(facts: Facts, job: Job, process: Process) -> bool:
+def _has_lost_parent(facts: Facts, job: JobTrace, process: Process) -> bool:
     parent = facts.job_with_id.get(job.file.parent)
     if parent is None or not facts.is_wanted(parent, process.signalled_s + IN_FLIGHT_S):
         return True
@@ -102,7 +102,7 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
     ):
         return Exemption.VOLUME_MOVES
 
-    warning_s = seconds(shape.warn_before) if isinstance(shape, Group) else NEVER  # a service moves at once
+    warning_s = seconds(shape.warn_before) if isinstance(shape, TaskSection) else NEVER  # a service moves at once
     later = [other for other in facts.attempts[facts.instance_of[process]] if other.start_s > process.start_s]
     is_replaced = any(other.start_s < process.end_s or other.launched_s < time_s for other in later)
     for cordon in facts.cordons(host.name, process.start_s, time_s):
@@ -195,7 +195,7 @@ def _must_be_replaced_first(facts: Facts, process: Process) -> bool:
     )
 
 
-def _cause_in_batch(facts: Facts, job: Job, group: Group, process: Process) -> Exemption | None:
+def _cause_in_batch(facts: Facts, job: JobTrace, group: TaskSection, process: Process) -> Exemption | None:
     time_s = process.signalled_s
     limits_s = [version.time_limit_s for version in facts.groups(job, group.name, process.start_s - PATIENCE_S, time_s)]
     if not all(limits_s):
@@ -220,7 +220,7 @@ def _cause_in_batch(facts: Facts, job: Job, group: Group, process: Process) -> E
     return excuse_of_stop(facts, job, group, time_s, besides=process)
 
 
-def _has_lost_a_rank(facts: Facts, job: Job, group: Group, process: Process) -> bool:
+def _has_lost_a_rank(facts: Facts, job: JobTrace, group: TaskSection, process: Process) -> bool:
     time_s = process.signalled_s
     peers = [other for other in facts.of_group(job, group) if other.overlaps(process.start_s - IN_FLIGHT_S, time_s)]
     if len({peer.index for peer in peers}) < len(group.chosen):
@@ -234,7 +234,7 @@ def _has_lost_a_rank(facts: Facts, job: Job, group: Group, process: Process) -> 
     return job.ordered_s("requeue", "cancel-task") <= time_s
 
 
-def _cause_in_service(facts: Facts, job: Job, process: Process) -> Exemption | None:
+def _cause_in_service(facts: Facts, job: JobTrace, process: Process) -> Exemption | None:
     time_s = process.signalled_s
     from_s = facts.decided_after_s(min(process.ordered_s, time_s))
     files = facts.service_files(job, from_s, time_s)
@@ -259,7 +259,7 @@ def _cause_in_service(facts: Facts, job: Job, process: Process) -> Exemption | N
     return _cause_in_update(facts, job, process, siblings)
 
 
-def _has_lost_its_distance(facts: Facts, job: Job, process: Process, files: list[ServiceFile]) -> bool:
+def _has_lost_its_distance(facts: Facts, job: JobTrace, process: Process, files: list[ServiceFile]) -> bool:
     """Whether other copies have filled the rack, zone or the like by the time of the kill."""
     own = facts.hosts[process.host].attributes
     from_s = facts.decided_after_s(process.signalled_s)
@@ -273,7 +273,7 @@ def _has_lost_its_distance(facts: Facts, job: Job, process: Process, files: list
     return False
 
 
-def _may_have_old_address(facts: Facts, job: Job, process: Process) -> bool:
+def _may_have_old_address(facts: Facts, job: JobTrace, process: Process) -> bool:
     """Whether the addresses of other services may have changed since the process was given them."""
     from_s = process.start_s - PATIENCE_S
     to_s = process.signalled_s
@@ -287,7 +287,7 @@ def _may_have_old_address(facts: Facts, job: Job, process: Process) -> bool:
     return False
 
 
-def _is_scaled_down(facts: Facts, job: Job, from_s: float, to_s: float) -> bool:
+def _is_scaled_down(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> bool:
     """Whether the service may have had more copies in between than it wanted."""
     files = facts.service_files(job, from_s, to_s)
     copies = {process.index for process in facts.of_job[job] if process.start_s <= to_s and process.end_s > from_s}
@@ -303,7 +303,7 @@ def _is_scaled_down(facts: Facts, job: Job, from_s: float, to_s: float) -> bool:
     return len(copies) > wanted or is_recent
 
 
-def _cause_in_update(facts: Facts, job: Job, process: Process, siblings: list[Process]) -> Exemption | None:
+def _cause_in_update(facts: Facts, job: JobTrace, process: Process, siblings: list[Process]) -> Exemption | None:
     time_s = process.signalled_s
     orders = [*job.versions[1:], *(order for order in job.orders if order.verb in UPDATING)]
     if not any(order.sent_s <= time_s for order in orders):
@@ -327,9 +327,9 @@ def _cause_in_update(facts: Facts, job: Job, process: Process, siblings: list[Pr
 # -- preemption -------------------------------------------------------------------------------------------------------
 
 
-def _cause_of_preemption(facts: Facts, job: Job, process: Process) -> Exemption | None:
+def _cause_of_preemption(facts: Facts, job: JobTrace, process: Process) -> Exemption | None:
     shape = facts.shape_of(process)
-    if isinstance(shape, Group) and shape.revocable:
+    if isinstance(shape, TaskSection) and shape.revocable:
         return Exemption.REVOKED
 
     # The priorities and demands of other frameworks are in no file, so any right that they could have counts.
@@ -344,18 +344,18 @@ def _cause_of_preemption(facts: Facts, job: Job, process: Process) -> Exemption 
     return next((right for _, right in _claimants(facts, job, process)), None)
 
 
-def _claimants(facts: Facts, job: Job, victim: Process) -> Iterator[tuple[Request, Exemption]]:
+def _claimants(facts: Facts, job: JobTrace, victim: Process) -> Iterator[tuple[Request, Exemption]]:
     """Yield the waiting requests that have a right to the victim's room."""
     time_s = min(victim.ordered_s, victim.signalled_s)
     from_s = facts.decided_after_s(time_s)
-    room = Room.during(facts, from_s, time_s)
+    room = Vacancies.during(facts, from_s, time_s)
     for other in facts.record.jobs:
         right = None if other is job else _right_of(room, other, victim, from_s)
         if right is not None:
             yield from ((request, right) for request in possible_requests(facts, other, from_s, time_s))
 
 
-def _right_of(room: Room, claimant: Job, victim: Process, from_s: float) -> Exemption | None:
+def _right_of(room: Vacancies, claimant: JobTrace, victim: Process, from_s: float) -> Exemption | None:
     facts = room.facts
     owner = facts.job_of(victim)
     assert owner is not None
@@ -389,7 +389,7 @@ def _right_of(room: Room, claimant: Job, victim: Process, from_s: float) -> Exem
     return Exemption.FOR_FAIR_SHARE if _may_hold_less(room, claimant, owner, from_s) else None
 
 
-def _may_replace_a_copy(facts: Facts, job: Job, time_s: float) -> bool:
+def _may_replace_a_copy(facts: Facts, job: JobTrace, time_s: float) -> bool:
     """Whether it is a service with a copy that has ended, may be lost, must leave its host, or is to be updated."""
     if not isinstance(job.file, ServiceFile):
         return False
@@ -406,7 +406,7 @@ def _may_replace_a_copy(facts: Facts, job: Job, time_s: float) -> bool:
     return False
 
 
-def _is_protected(room: Room, owner: Job, from_s: float) -> bool:
+def _is_protected(room: Vacancies, owner: JobTrace, from_s: float) -> bool:
     """Whether the owner's role was within its guarantee."""
     orders = [order for order in room.facts.record.quotas if order.quota.role == owner.file.role]
     if not orders or min(order.done_s for order in orders) > from_s:
@@ -418,7 +418,7 @@ def _is_protected(room: Room, owner: Job, from_s: float) -> bool:
     )
 
 
-def _may_hold_less(room: Room, claimant: Job, owner: Job, from_s: float) -> bool:
+def _may_hold_less(room: Vacancies, claimant: JobTrace, owner: JobTrace, from_s: float) -> bool:
     facts = room.facts
     has_subroles = "/" in claimant.file.role or "/" in owner.file.role
     if facts.record.has_weights or has_subroles or not facts.is_calm(from_s, room.time_s):
@@ -431,7 +431,7 @@ def _may_hold_less(room: Room, claimant: Job, owner: Job, from_s: float) -> bool
     return room.without(passing).share_of(claimant, by_user=by_user) < room.share_of(owner, by_user=by_user)
 
 
-def _check_benefit(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
+def _check_benefit(facts: Facts, job: JobTrace, victim: Process) -> Iterator[Breach]:
     from_s = min(victim.ordered_s, victim.signalled_s)
     to_s = victim.end_s + PATIENCE_S
     shape = facts.shape_of(victim)
@@ -448,7 +448,7 @@ def _check_benefit(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
     yield Breach(Promise.PREEMPTION_PAYS, from_s, text)
 
 
-def _check_need(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
+def _check_need(facts: Facts, job: JobTrace, victim: Process) -> Iterator[Breach]:
     """A victim whose job gets the same room back at once, while nothing else has left the host, was not in the way."""
     from_s = min(victim.ordered_s, victim.signalled_s)
     shape = facts.shape_of(victim)
@@ -456,7 +456,7 @@ def _check_need(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
     again = next((attempt for attempt in attempts if attempt.start_s > max(victim.start_s, from_s)), None)
     if again is None or again.host != victim.host or again.start_s > victim.end_s + PATIENCE_S:
         return
-    if facts.record.has_other_frameworks or facts.record.quotas or (isinstance(shape, Group) and shape.revocable):
+    if facts.record.has_other_frameworks or facts.record.quotas or (isinstance(shape, TaskSection) and shape.revocable):
         return  # the room may have been needed in a quota, or by somebody whom the judge does not see
 
     to_s = again.start_s + 2 * IN_FLIGHT_S
@@ -480,7 +480,7 @@ def _is_fellow_victim(process: Process, victim: Process) -> bool:
 
 
 def _why_room_came_back(
-    facts: Facts, victim: Process, again: Process, claimants: set[Job], newcomers: list[Process]
+    facts: Facts, victim: Process, again: Process, claimants: set[JobTrace], newcomers: list[Process]
 ) -> Exemption | None:
     """Why room that was needed when the victim was chosen may be spare when the victim starts `again`."""
     from_s = min(victim.ordered_s, victim.signalled_s)

@@ -3,40 +3,40 @@
 from __future__ import annotations
 
 from .facts import IN_FLIGHT_S, Facts, is_within
-from .files import Group, Shape
-from .record import Job
+from .files import TaskNeeds, TaskSection
+from .record import JobTrace
 
 
-def may_lack_needs(facts: Facts, job: Job, shape: Shape, time_s: float) -> bool:
+def may_lack_needs(facts: Facts, job: JobTrace, shape: TaskNeeds, time_s: float) -> bool:
     """Whether a task may be waiting for one of these, or may have failed for want of one. Neither is in the ledger."""
     if _may_lack_secret_or_volume(facts, job, shape, time_s):
         return True
     return bool(shape.container) and _may_lack_image(facts, job, time_s)
 
 
-def may_be_refused(facts: Facts, job: Job, group: Group) -> bool:
+def may_be_refused(facts: Facts, job: JobTrace, group: TaskSection) -> bool:
     """Whether the group's tasks may fail before their start, on a healthy host too."""
     if facts.record.has_teams and group.has_tiny_helper:
         return True  # by Exemption.LAUNCH_IS_REFUSED
     return _may_lack_secret_or_volume(facts, job, group, job.submitted_s)
 
 
-def _may_lack_secret_or_volume(facts: Facts, job: Job, shape: Shape, time_s: float) -> bool:
+def _may_lack_secret_or_volume(facts: Facts, job: JobTrace, shape: TaskNeeds, time_s: float) -> bool:
     if not all(_has_secret(facts, job, name) for name in (*shape.secrets, *shape.secret_env.values())):
         return True
 
     # A service waits for a volume that does not exist yet, and a batch fails.
-    needed_s = job.submitted_s if isinstance(shape, Group) else time_s
+    needed_s = job.submitted_s if isinstance(shape, TaskSection) else time_s
     return bool(shape.mounts) and not host_of_mounts(facts, job, shape, needed_s)
 
 
-def _has_secret(facts: Facts, job: Job, name: str) -> bool:
+def _has_secret(facts: Facts, job: JobTrace, name: str) -> bool:
     orders = [order for order in facts.record.secrets if order.name == name and is_within(job.file.role, order.role)]
     is_set = any(order.done_s <= job.submitted_s for order in orders)
     return is_set and not any(order.is_removal for order in orders)
 
 
-def _may_lack_image(facts: Facts, job: Job, time_s: float) -> bool:
+def _may_lack_image(facts: Facts, job: JobTrace, time_s: float) -> bool:
     """Whether a pull goes on, or has ended without a start."""
     for wait in facts.record.image_waits:
         if wait.job_id in job.ids and wait.start_s <= time_s:
@@ -46,7 +46,7 @@ def _may_lack_image(facts: Facts, job: Job, time_s: float) -> bool:
     return False
 
 
-def host_of_mounts(facts: Facts, job: Job, shape: Shape, time_s: float) -> str:
+def host_of_mounts(facts: Facts, job: JobTrace, shape: TaskNeeds, time_s: float) -> str:
     """Return the one host that has all volumes in `mounts`; empty if the ledger shows none by then."""
     hosts = {host_of_volume(facts, f"{job.file.role}/{text.partition(':')[0]}", time_s) for text in shape.mounts}
     return hosts.pop() if len(hosts) == 1 else ""

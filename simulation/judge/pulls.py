@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from .facts import Facts
 from .outages import RECOVERY_S
 from .promises import Breach, Promise
-from .record import EndedBy, ImageWait, Job, TroubleKind
+from .record import EndedBy, ImageWait, JobTrace, TroubleKind
 
 OUTAGE_S = 590
 """Users are promised ten minutes, by a host's clock, which may run fast."""
@@ -31,7 +31,7 @@ def check_pulls(facts: Facts) -> Iterator[Breach]:
             yield Breach(Promise.PULLS_ARE_AWAITED, wait.end_s, text)
 
 
-def _may_have_other_cause(facts: Facts, job: Job, wait: ImageWait) -> bool:
+def _may_have_other_cause(facts: Facts, job: JobTrace, wait: ImageWait) -> bool:
     """Whether there was an order, a trouble other than a pull, or a bad end of another of the job's tasks."""
     record = facts.record
     if any(order.sent_s <= wait.end_s for order in job.orders):

@@ -301,7 +301,7 @@ class Restore(msgspec.Struct, frozen=True):
     """`release --restored`. Its times are NEVER until it is given."""
 
 
-class Job(msgspec.Struct, kw_only=True, eq=False):
+class JobTrace(msgspec.Struct, kw_only=True, eq=False):
     """A batch or a service. Each run of a cron job, and the workers of a driver, are jobs of their own."""
 
     ids: list[str] = []
@@ -379,7 +379,7 @@ class Record(msgspec.Struct, kw_only=True):
     held_rooms: list[Process] = []
     """Stand-ins for the tasks that had their room, and waited there for an image or for a service's address."""
     hosts: list[Host] = []
-    jobs: list[Job] = []
+    jobs: list[JobTrace] = []
     troubles: list[Trouble] = []
     sicknesses: list[Sickness] = []
     cordons: list[Cordon] = []

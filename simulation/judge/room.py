@@ -10,10 +10,10 @@ from operator import or_
 from typing import NamedTuple
 
 from .facts import Facts, is_within
-from .files import Group, ServiceFile, Shape, seconds
+from .files import ServiceFile, TaskNeeds, TaskSection, seconds
 from .outages import RECOVERY_S
 from .promises import Exemption
-from .record import EndedBy, Host, Job, Process, TroubleKind
+from .record import EndedBy, Host, JobTrace, Process, TroubleKind
 
 JOINING_S = 10
 LEAVING_S = 60
@@ -30,8 +30,8 @@ MAX_TASKS = 1_000
 class Request(NamedTuple):
     """What a job needs in order to go on: `count` tasks of one shape at once."""
 
-    job: Job
-    shape: Shape
+    job: JobTrace
+    shape: TaskNeeds
     count: int = 1  # type: ignore[assignment]
     workers: Sequence[ServiceFile] = ()
     """The services whose minimum starts together with it."""
@@ -44,10 +44,10 @@ class Request(NamedTuple):
 
     @property
     def is_exclusive(self) -> bool:
-        return isinstance(self.shape, Group) and self.shape.exclusive
+        return isinstance(self.shape, TaskSection) and self.shape.exclusive
 
 
-class Room:
+class Vacancies:
     """The hosts that take work during a stretch of time, less what these processes hold."""
 
     def __init__(self, facts: Facts, hosts: Sequence[Host], processes: Iterable[Process], time_s: float) -> None:
@@ -66,21 +66,21 @@ class Room:
                     self._in_use.add(process.host)
 
     @classmethod
-    def during(cls, facts: Facts, from_s: float, to_s: float) -> Room:
+    def during(cls, facts: Facts, from_s: float, to_s: float) -> Vacancies:
         """The room that was free all the time in between."""
         hosts = [host for host in facts.record.hosts if is_open(facts, host, from_s, to_s)]
         holders = chain(facts.record.processes, facts.record.held_rooms)
         present = (process for process in holders if process.overlaps(from_s, to_s))
         return cls(facts, hosts, (process for process in present if not facts.is_written_off(process, from_s)), to_s)
 
-    def without(self, processes: Iterable[Process]) -> Room:
+    def without(self, processes: Iterable[Process]) -> Vacancies:
         """The room that there would be if these processes had ended."""
         ended = set(processes)
-        return Room(
+        return Vacancies(
             self.facts, self.hosts, (process for process in self.processes if process not in ended), self.time_s
         )
 
-    def beside_kept_rooms(self, job: Job, since_s: float) -> Room:
+    def beside_kept_rooms(self, job: JobTrace, since_s: float) -> Vacancies:
         """The room that is left for this job, if other services' copies that were down since then still hold theirs."""
         kept = []
         for instance, copies in self.facts.attempts.items():
@@ -90,11 +90,11 @@ class Room:
                 if is_down and right_to_room(self.facts, earlier, since_s) is Exemption.ROOM_IS_KEPT:
                     kept.append(earlier[-1])
                 kept += _kept_for_rollback(self.facts, earlier, since_s)
-        return Room(self.facts, self.hosts, [*self.processes, *kept], self.time_s)
+        return Vacancies(self.facts, self.hosts, [*self.processes, *kept], self.time_s)
 
-    def with_hosts(self, hosts: Sequence[Host]) -> Room:
+    def with_hosts(self, hosts: Sequence[Host]) -> Vacancies:
         """The same processes, and these hosts in place of the present ones."""
-        return Room(self.facts, hosts, self.processes, self.time_s)
+        return Vacancies(self.facts, hosts, self.processes, self.time_s)
 
     def fits(self, request: Request) -> bool:
         """Whether the request has room on the hosts and in the quotas."""
@@ -134,7 +134,7 @@ class Room:
         driver = Process(
             job_id="", task_id="", index=0, host=host.name, command=(), amounts=request.shape.amounts, start_s=0
         )
-        rest = Room(self.facts, self.hosts, [*self.processes, driver], self.time_s)
+        rest = Vacancies(self.facts, self.hosts, [*self.processes, driver], self.time_s)
         return rest.has_space(Request(request.job, workers, workers.fewest))
 
     def _count_on_hosts(self, request: Request) -> dict[Host, int]:
@@ -189,7 +189,7 @@ class Room:
                 held.update(process.amounts)
         return held
 
-    def share_of(self, job: Job, *, by_user: bool) -> float:
+    def share_of(self, job: JobTrace, *, by_user: bool) -> float:
         """The dominant share of the job's role, or of the job's user in that role."""
         held: Counter[str] = Counter()
         for process in self.processes:
@@ -201,7 +201,7 @@ class Room:
         capacity = sum((Counter(host.amounts) for host in hosts), Counter[str]())
         return max((held[name] / amount for name, amount in capacity.items()), default=0)
 
-    def right_before(self, job: Job, service: ServiceFile) -> Exemption | None:
+    def right_before(self, job: JobTrace, service: ServiceFile) -> Exemption | None:
         """Why the job may take the room that a copy of the service owns, or needs for its replacement."""
         role = job.file.role
         priority = max(file.priority for file in self.facts.files(job, 0, self.time_s))
@@ -323,7 +323,7 @@ def obstacle_on(facts: Facts, request: Request, host: Host, time_s: float) -> Ex
     shape = request.shape
     if isinstance(shape, ServiceFile) and shape.at_most_one and not shape.every_host and host.is_ephemeral:
         return Exemption.NEEDS_LASTING_HOST
-    if not isinstance(shape, Group):
+    if not isinstance(shape, TaskSection):
         return None
     limits = [order.limit for order in facts.record.time_limits if order.sent_s <= time_s]
     if any(0 < limit.max_ms < 1_000 * shape.time_limit_s for limit in limits):

@@ -10,8 +10,8 @@ from .facts import IN_FLIGHT_S, PATIENCE_S, Facts, Instance
 from .files import BatchFile, ServiceFile, seconds
 from .needs import host_of_mounts, may_lack_needs
 from .promises import Breach, Promise
-from .record import NEVER, EndedBy, Job, Process, Version
-from .room import Request, Room
+from .record import NEVER, EndedBy, JobTrace, Process, Version
+from .room import Request, Vacancies
 
 FAILURES_IN_A_ROW = 5
 """After so many quick failures of a copy, the delay before its restart has certainly grown."""
@@ -61,7 +61,7 @@ def _check_backoff(facts: Facts, instance: Instance, copies: list[Process]) -> I
             return
 
 
-def _check_count(facts: Facts, job: Job) -> Iterator[Breach]:
+def _check_count(facts: Facts, job: JobTrace) -> Iterator[Breach]:
     """No copy stays beside its replacement, or above the number that was asked for."""
     if job.ordered_s("pause", "rollback") < NEVER:
         return
@@ -83,7 +83,7 @@ def _check_count(facts: Facts, job: Job) -> Iterator[Breach]:
             return
 
 
-def _check_update(facts: Facts, job: Job, version: Version) -> Iterator[Breach]:
+def _check_update(facts: Facts, job: JobTrace, version: Version) -> Iterator[Breach]:
     """An `apply` starts its version, if there is room for one copy or room comes free."""
     file = version.file
     assert isinstance(file, ServiceFile)
@@ -111,17 +111,17 @@ def _check_update(facts: Facts, job: Job, version: Version) -> Iterator[Breach]:
         owner = facts.job_of(other)
         if owner is None or not isinstance(owner.file, BatchFile):
             continue
-        room = Room.during(facts, other.start_s, other.start_s).without([other])
+        room = Vacancies.during(facts, other.start_s, other.start_s).without([other])
         if room.fits(request) and room.right_before(owner, file) is None:
             text += f", although room for one came free on {other.host} at {other.start_s:.0f} s"
             yield Breach(Promise.UPDATES_ARRIVE, to_s, text)
             return
 
-    if Room.during(facts, from_s, to_s).beside_kept_rooms(job, from_s).fits(request):
+    if Vacancies.during(facts, from_s, to_s).beside_kept_rooms(job, from_s).fits(request):
         yield Breach(Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was room for one")
 
 
-def _is_plain_update(job: Job, version: Version, to_s: float) -> bool:
+def _is_plain_update(job: JobTrace, version: Version, to_s: float) -> bool:
     """Whether the version has a new command, and no other order crosses it before `to_s`."""
     others = [other for other in job.versions if other is not version and other.sent_s <= to_s]
     commands = {other.file.command for other in others if isinstance(other.file, ServiceFile)}

@@ -6,18 +6,18 @@ from collections.abc import Iterator
 
 from .demand import may_have_failed, possible_failures
 from .facts import Facts, Instance
-from .files import BatchFile, Group
+from .files import BatchFile, TaskSection
 from .needs import may_lack_needs
 from .outages import RECOVERY_S
 from .promises import Breach, Exemption, Promise
-from .record import Job, Process
+from .record import JobTrace, Process
 
 FIRST_INSTANCES = 10
 """By Exemption.FIRST_TEN_HAVE_FAILED."""
 
 
 def excuse_of_stop(
-    facts: Facts, job: Job, group: Group, time_s: float, besides: Process | None = None
+    facts: Facts, job: JobTrace, group: TaskSection, time_s: float, besides: Process | None = None
 ) -> Exemption | None:
     """The rule by which failures may have stopped the group by then. The end of `besides` does not count."""
     assert isinstance(job.file, BatchFile)
@@ -39,7 +39,7 @@ def excuse_of_stop(
     return None
 
 
-def _may_lack_attempts(facts: Facts, job: Job, time_s: float) -> bool:
+def _may_lack_attempts(facts: Facts, job: JobTrace, time_s: float) -> bool:
     """Whether a host's trouble may have ended an attempt before its start. Such an attempt is in no ledger."""
     return any(facts.troubles(host, job.submitted_s - RECOVERY_S, time_s) for host in facts.hosts)
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from .demand import possible_requests, sure_requests
 from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, Facts
-from .files import BatchFile, Group, seconds
+from .files import BatchFile, TaskSection, seconds
 from .promises import Breach, Promise
-from .record import NEVER, Job, Process
-from .room import Request, Room
+from .record import NEVER, JobTrace, Process
+from .room import Request, Vacancies
 
 MAX_CHECKED = 20
 """Starts of one job that are checked. Each check reads the whole ledger."""
@@ -44,7 +44,7 @@ def _sample(processes: list[Process]) -> list[Process]:
     return processes[:: 1 + len(processes) // (MAX_CHECKED + 1)]
 
 
-def _comes_after(other: Job, job: Job) -> bool:
+def _comes_after(other: JobTrace, job: JobTrace) -> bool:
     """Whether both are batches, and `other` stands behind `job` in one user's queue."""
     file = job.file
     theirs = other.file
@@ -57,7 +57,7 @@ def _comes_after(other: Job, job: Job) -> bool:
     return other.submitted_s > job.accepted_s
 
 
-def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
+def _check_start(facts: Facts, job: JobTrace, process: Process) -> Breach | None:
     """Check one start of a batch that stands behind `job`."""
     time_s = process.start_s
     from_s = time_s - 2 * IN_FLIGHT_S
@@ -72,8 +72,8 @@ def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
         return None  # the planned start may be another job's
 
     (request,) = requests
-    hosts = Room.during(facts, from_s, time_s).hosts
-    room = Room.during(facts, time_s, time_s).with_hosts(hosts).beside_kept_rooms(job, time_s)
+    hosts = Vacancies.during(facts, from_s, time_s).hosts
+    room = Vacancies.during(facts, time_s, time_s).with_hosts(hosts).beside_kept_rooms(job, time_s)
     start_s = _delayed_start_s(room, request, process)
     if start_s == NEVER or facts.record.pools or any(host.is_ephemeral for host in hosts):
         return None
@@ -81,7 +81,7 @@ def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
     # Of several tasks that end at the same moment, the leader hears one by one.
     ended = [other for other in facts.record.processes if 0 <= time_s - other.end_s < SAME_MOMENT_S]
     for unheard in ended if len(ended) > 1 else ():
-        earlier = Room(facts, hosts, [*room.processes, unheard], time_s)
+        earlier = Vacancies(facts, hosts, [*room.processes, unheard], time_s)
         if start_s == time_s and _delayed_start_s(earlier, request, process) == NEVER:
             return None
 
@@ -91,7 +91,7 @@ def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
     return Breach(Promise.TURNS_ARE_KEPT, time_s, text)
 
 
-def _delayed_start_s(room: Room, request: Request, process: Process) -> float:
+def _delayed_start_s(room: Vacancies, request: Request, process: Process) -> float:
     """The planned start of the request, if the process delays that start; otherwise NEVER."""
     facts = room.facts
     ends_s = {other: _latest_end_s(facts, other, room.time_s) for other in room.processes}
@@ -107,7 +107,7 @@ def _delayed_start_s(room: Room, request: Request, process: Process) -> float:
     return start_s if _planned_start_s(room, request, ends_s) > start_s + SLIP_S else NEVER
 
 
-def _planned_start_s(room: Room, request: Request, ends_s: dict[Process, float]) -> float:
+def _planned_start_s(room: Vacancies, request: Request, ends_s: dict[Process, float]) -> float:
     """The earliest time at which these ends of the running tasks make room for the request."""
     for time_s in sorted({room.time_s, *ends_s.values()} - {NEVER}):
         if room.without(process for process, end_s in ends_s.items() if end_s <= time_s).fits(request):
@@ -119,14 +119,14 @@ def _latest_end_s(facts: Facts, process: Process, now_s: float) -> float:
     """The end for which room is kept, by "Large jobs: planned starts and backfill" in docs/work/queue.md."""
     group = facts.shape_of(process)
     job = facts.job_of(process)
-    if job is None or len(job.versions) > 1 or not isinstance(group, Group):
+    if job is None or len(job.versions) > 1 or not isinstance(group, TaskSection):
         return NEVER
     if group.time_limit_s:
         return process.start_s + group.time_limit_s + seconds(group.kill_grace)
     return SOMEDAY if now_s - process.start_s < NOTEBOOK_S * CLOCK_TOLERANCE else NEVER
 
 
-def _check_overdue(facts: Facts, job: Job) -> Breach | None:
+def _check_overdue(facts: Facts, job: JobTrace) -> Breach | None:
     """An overdue job that has not started is not passed again and again by tasks whose room it could have used."""
     first_s = min((other.start_s for other in facts.of_job[job]), default=facts.record.end_s)
     is_next = all(
@@ -140,7 +140,7 @@ def _check_overdue(facts: Facts, job: Job) -> Breach | None:
     for request in sure_requests(facts, job, job.accepted_s, first_s - IN_FLIGHT_S):
         starts = [other for other in facts.record.processes if from_s < other.start_s < first_s - IN_FLIGHT_S]
         for process in starts[: 10 * MAX_CHECKED]:
-            passed += Room.during(facts, process.start_s, process.start_s).without([process]).fits(request)
+            passed += Vacancies.during(facts, process.start_s, process.start_s).without([process]).fits(request)
     if passed <= 2 * len(facts.record.jobs):
         return None
     return Breach(Promise.TURNS_ARE_KEPT, first_s, f"{job.name} is overdue, and was passed over {passed} times")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ...protocol.resources.text import amount_text
-from .files import BatchFile, Group, ServiceFile, Shape
-from .record import Host, Job, Record
+from .files import BatchFile, ServiceFile, TaskNeeds, TaskSection
+from .record import Host, JobTrace, Record
 
 IDLE_S = 60
 """On a sound and empty cluster, a job that can start does so well within this time."""
@@ -25,7 +25,7 @@ def find_unfit_jobs(record: Record) -> Iterator[str]:
             yield f"{job.name} can never start: {obstacle}"
 
 
-def _unstarted_shapes(record: Record, job: Job) -> list[Shape]:
+def _unstarted_shapes(record: Record, job: JobTrace) -> list[TaskNeeds]:
     file = job.versions[-1].file
     task_ids = [process.task_id for process in record.processes if process.job_id in job.ids]
     if isinstance(file, ServiceFile):
@@ -34,7 +34,7 @@ def _unstarted_shapes(record: Record, job: Job) -> list[Shape]:
     return [group for group in file.task if group not in started]
 
 
-def _find_obstacle(record: Record, shape: Shape) -> str:
+def _find_obstacle(record: Record, shape: TaskNeeds) -> str:
     hosts = [host for host in record.hosts if shape.suits(host.attributes)]
     if not hosts:
         return "no host has the attributes that it asks for"
@@ -44,7 +44,7 @@ def _find_obstacle(record: Record, shape: Shape) -> str:
     for name, amount in shape.amounts.items():
         if all(host.amounts.get(name, 0) < amount for host in hosts):
             return f"it needs {name}:{amount_text(name, amount)}, and no host has that much"
-    together = len(shape.chosen) if isinstance(shape, Group) and shape.gang else 1
+    together = len(shape.chosen) if isinstance(shape, TaskSection) and shape.gang else 1
     if shape.amounts and sum(_count_places(host, shape) for host in hosts) < together:
         return "the hosts have no room for all that it needs at once"
 
@@ -52,11 +52,11 @@ def _find_obstacle(record: Record, shape: Shape) -> str:
     return f"nobody has set the secret {min(missing)}" if missing else ""
 
 
-def _count_places(host: Host, shape: Shape) -> int:
+def _count_places(host: Host, shape: TaskNeeds) -> int:
     return min(host.amounts.get(name, 0) // amount for name, amount in shape.amounts.items())
 
 
-def _waits_on_idle_cluster(record: Record, job: Job) -> bool:
+def _waits_on_idle_cluster(record: Record, job: JobTrace) -> bool:
     """This catches the obstacles that `_find_obstacle` does not know, such as the address of a missing service."""
     file = job.versions[-1].file
     is_put_off = file.hold or file.after or file.start_at if isinstance(file, BatchFile) else not file.fewest

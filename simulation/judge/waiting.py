@@ -8,11 +8,11 @@ from typing import NamedTuple
 
 from .demand import possible_requests, sure_requests
 from .facts import PATIENCE_S, STEP_S, Facts, is_within
-from .files import BatchFile, Group, ServiceFile, seconds
+from .files import BatchFile, ServiceFile, TaskSection, seconds
 from .outages import RECOVERY_S
 from .promises import Breach, Exemption, Promise
-from .record import NEVER, Host, Job, Process, Rental, TroubleKind, in_force
-from .room import JOINING_S, TAKEN_AWAY, Request, Room, right_to_room
+from .record import NEVER, Host, JobTrace, Process, Rental, TroubleKind, in_force
+from .room import JOINING_S, TAKEN_AWAY, Request, Vacancies, right_to_room
 
 MAX_GRACE_S = 30
 """The longest that a preempted task takes to end."""
@@ -33,7 +33,7 @@ class Debt(NamedTuple):
 class _Plan(NamedTuple):
     """A request for which room may be kept."""
 
-    job: Job
+    job: JobTrace
     group: str
     hosts: set[Host]
     """Where that room may be."""
@@ -41,8 +41,8 @@ class _Plan(NamedTuple):
 
 def check_waiting(facts: Facts) -> Iterator[Breach]:
     """Yield a breach for each job that is owed a start for too long, in a time without trouble."""
-    owed_since_s: dict[tuple[Job, str, str, Debt], float] = {}
-    reported: set[tuple[Job, Debt]] = set()
+    owed_since_s: dict[tuple[JobTrace, str, str, Debt], float] = {}
+    reported: set[tuple[JobTrace, Debt]] = set()
     for from_s, to_s in facts.steps():
         earlier, owed_since_s = owed_since_s, {}
         for request, debt in _debts(facts, from_s, to_s):
@@ -62,7 +62,7 @@ def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, 
     if not requests:
         return
 
-    room = Room.during(facts, from_s, to_s)
+    room = Vacancies.during(facts, from_s, to_s)
     owed = [request for request in requests if _debt_of_copy(room, request) or _debt_of_start(room, request, [])]
     plans = list(_possible_plans(room, from_s)) if owed else []  # they are costly, and can only excuse
     for request in owed:
@@ -73,7 +73,7 @@ def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, 
             yield request, debt
 
 
-def _has_started(facts: Facts, job: Job, from_s: float, to_s: float) -> bool:
+def _has_started(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> bool:
     return any(from_s < process.start_s <= to_s for process in facts.of_job[job])
 
 
@@ -84,7 +84,7 @@ def _ends_by_itself(facts: Facts, process: Process) -> bool:
     return job is None or isinstance(job.file, BatchFile) or bool(job.file.parent)
 
 
-def _possible_plans(room: Room, from_s: float) -> Iterator[_Plan]:
+def _possible_plans(room: Vacancies, from_s: float) -> Iterator[_Plan]:
     facts = room.facts
     passing = [process for process in room.processes if _ends_by_itself(facts, process)]
     if not passing:
@@ -112,21 +112,21 @@ def _possible_plans(room: Room, from_s: float) -> Iterator[_Plan]:
             yield _Plan(request.job, request.shape.name, set(later.hosts_for(request)))
 
 
-def may_be_planned_on(facts: Facts, host: str, time_s: float, besides: set[Job]) -> bool:
+def may_be_planned_on(facts: Facts, host: str, time_s: float, besides: set[JobTrace]) -> bool:
     """Whether room on this host may have been kept for the planned start of another job than these."""
     from_s = facts.decided_after_s(time_s)
-    plans = _possible_plans(Room.during(facts, from_s, time_s), from_s)
+    plans = _possible_plans(Vacancies.during(facts, from_s, time_s), from_s)
     return any(plan.job not in besides and facts.hosts[host] in plan.hosts for plan in plans)
 
 
-def _excuse_by_plans(room: Room, request: Request, plans: list[_Plan]) -> Exemption | None:
+def _excuse_by_plans(room: Vacancies, request: Request, plans: list[_Plan]) -> Exemption | None:
     """Whether the request fits only on hosts whose room may be kept for others."""
     kept = {host for plan in plans for host in plan.hosts}
     rest = room.with_hosts([host for host in room.hosts if host not in kept])
     return Exemption.PLANNED_START if plans and not rest.fits(request) else None
 
 
-def excuse_of(room: Room, request: Request) -> Exemption | None:
+def excuse_of(room: Vacancies, request: Request) -> Exemption | None:
     """Why a service need not replace a copy, wherever there is room."""
     file = request.shape
     if not isinstance(file, ServiceFile):
@@ -154,7 +154,7 @@ def _backoff_s(facts: Facts, request: Request, time_s: float) -> float:
     return min(seconds(file.backoff_max), seconds(file.backoff) * 2.0 ** min(ends, 30))
 
 
-def _debt_of_copy(room: Room, request: Request) -> Debt | None:
+def _debt_of_copy(room: Vacancies, request: Request) -> Debt | None:
     """A copy that has run is owed its place on its host, as long as that host is there."""
     facts = room.facts
     file = request.shape
@@ -190,7 +190,7 @@ def _debt_of_copy(room: Room, request: Request) -> Debt | None:
     return Debt(Promise.SERVICES_STAY_UP, why, patience_s)
 
 
-def _debt_of_start(room: Room, request: Request, plans: list[_Plan]) -> Debt | None:
+def _debt_of_start(room: Vacancies, request: Request, plans: list[_Plan]) -> Debt | None:
     facts = room.facts
     has_run = isinstance(request.shape, ServiceFile) and bool(facts.of_job[request.job])
     promise = Promise.SERVICES_STAY_UP if has_run else Promise.WORK_STARTS
@@ -204,7 +204,7 @@ def _debt_of_start(room: Room, request: Request, plans: list[_Plan]) -> Debt | N
     return _debt_beside_elastic_work(room, request, Debt(promise, "", patience_s))
 
 
-def _debt_beside_elastic_work(room: Room, request: Request, debt: Debt) -> Debt | None:
+def _debt_beside_elastic_work(room: Vacancies, request: Request, debt: Debt) -> Debt | None:
     """Nothing waits for ever for room that services hold above their minimum."""
     facts = room.facts
     spare = list(_spare_copies(room, request))
@@ -220,7 +220,7 @@ def _debt_beside_elastic_work(room: Room, request: Request, debt: Debt) -> Debt 
     return Debt(debt.promise, "services hold its room with copies above their minimum", patience_s)
 
 
-def _goes_first(room: Room, job: Job, copy: Process) -> bool:
+def _goes_first(room: Vacancies, job: JobTrace, copy: Process) -> bool:
     """Whether fair share certainly puts the job before the service of this copy."""
     facts = room.facts
     service = facts.instance_of[copy].job
@@ -234,7 +234,7 @@ def _goes_first(room: Room, job: Job, copy: Process) -> bool:
     return own + room.time_s / PAST_USE_S < room.share_of(service, by_user=by_user)
 
 
-def _spare_copies(room: Room, request: Request) -> Iterator[Process]:
+def _spare_copies(room: Vacancies, request: Request) -> Iterator[Process]:
     facts = room.facts
     guaranteed = [quota.role for quota in facts.quotas(room.time_s, room.time_s) if quota.guarantees]
     priority = min(file.priority for file in facts.files(request.job, room.time_s, room.time_s))
@@ -247,7 +247,7 @@ def _spare_copies(room: Room, request: Request) -> Iterator[Process]:
             yield from copies[file.firm :]
 
 
-def _fits_on_new_hosts(room: Room, request: Request) -> bool:
+def _fits_on_new_hosts(room: Vacancies, request: Request) -> bool:
     facts = room.facts
     record = facts.record
     quotas = facts.quotas(0, room.time_s)
@@ -320,7 +320,7 @@ def check_status(facts: Facts) -> Iterator[Breach]:
 
 def _is_news(facts: Facts, request: Request, time_s: float) -> bool:
     """A service that lacks all its copies is a problem. A batch is one if no host could ever take it."""
-    if not isinstance(request.shape, Group):
+    if not isinstance(request.shape, TaskSection):
         return (not request.host or request.shape.uses_volumes) and not request.job.file.parent
-    idle = Room(facts, [host for host in facts.record.hosts if host.since_s <= time_s], (), -NEVER)
+    idle = Vacancies(facts, [host for host in facts.record.hosts if host.since_s <= time_s], (), -NEVER)
     return not facts.record.pools and not request.workers and not idle.has_space(request)

@@ -46,8 +46,8 @@ from ..judge.record import (
     NEVER,
     Cordon,
     Host,
-    Job,
     JobOrder,
+    JobTrace,
     MoveOrder,
     Order,
     PoolOrder,
@@ -93,13 +93,13 @@ class Orders:
         self._refused: set[Order] = set()
         #: The operations that a master has answered with one of `UNCERTAIN`, or that were sent again.
         self._uncertain: set[str] = set()
-        self._jobs: dict[str, Job] = {}
-        self._open_jobs: list[Job] = []
-        self._attached: dict[SimFramework, Job] = {}
-        self._cron_runs: set[Job] = set()
+        self._jobs: dict[str, JobTrace] = {}
+        self._open_jobs: list[JobTrace] = []
+        self._attached: dict[SimFramework, JobTrace] = {}
+        self._cron_runs: set[JobTrace] = set()
         self._cron_users: dict[str, str] = {}
         #: The latest file of each job as its owner would write it, with all orders applied.
-        self._data: dict[Job, dict[str, Any]] = {}
+        self._data: dict[JobTrace, dict[str, Any]] = {}
         self._hosts: dict[str, str] = {}
         self._questions: set[str] = set()
         for kind in ORDERS:
@@ -232,17 +232,17 @@ class Orders:
 
     # -- jobs -------------------------------------------------------------------------------------------------------
 
-    def _add_job(self, host: str, data: dict[str, Any], is_attached: bool) -> Job:
+    def _add_job(self, host: str, data: dict[str, Any], is_attached: bool) -> JobTrace:
         version = Version(sent_s=self._sim.now_s, file=read_file(data))
         parent = self._jobs.get(version.file.parent)
         user = parent.user if parent and host.startswith(SCHEDULERS) else self._sim.world.hosts[host].principal
-        job = Job(user=user, versions=[version], is_attached=is_attached)
+        job = JobTrace(user=user, versions=[version], is_attached=is_attached)
         self._data[job] = data
         self._record.jobs.append(job)
         self._open_jobs.append(job)
         return job
 
-    def _add_id(self, job: Job, job_id: str) -> None:
+    def _add_id(self, job: JobTrace, job_id: str) -> None:
         if job_id not in self._jobs:
             job.ids.append(job_id)
             self._jobs[job_id] = job
@@ -302,19 +302,19 @@ class Orders:
             elif self._is_cancellation(host, job, message):
                 self._add_order(job, request, "cancel")
 
-    def _is_cancellation(self, host: str, job: Job, message: Teardown) -> bool:
+    def _is_cancellation(self, host: str, job: JobTrace, message: Teardown) -> bool:
         """A scheduler also tears its own job down, which is no order unless a person or a cron job has caused it."""
         is_program = any(mine.name == host and own is job for mine, own in self._attached.items())
         if not is_program and not host.startswith(SCHEDULERS):
             return True
         return (is_program or job in self._cron_runs) and not message.outcome.startswith(("finished", "failed"))
 
-    def _add_order(self, job: Job, request: _Request, verb: str, task_id: str = "") -> None:
+    def _add_order(self, job: JobTrace, request: _Request, verb: str, task_id: str = "") -> None:
         order = JobOrder(sent_s=self._sim.now_s, verb=verb, task_id=task_id)
         job.orders.append(order)
         request.orders.append(order)
 
-    def _note_instruction(self, job: Job, text: bytes, request: _Request) -> None:
+    def _note_instruction(self, job: JobTrace, text: bytes, request: _Request) -> None:
         data = self._data[job]
         try:
             match json.loads(text):
@@ -335,7 +335,7 @@ class Orders:
         except (ValueError, msgspec.MsgspecError):
             return  # the job's scheduler refuses it too
 
-    def _add_version(self, job: Job, request: _Request, data: dict[str, Any]) -> None:
+    def _add_version(self, job: JobTrace, request: _Request, data: dict[str, Any]) -> None:
         version = Version(sent_s=self._sim.now_s, file=read_file(data))
         if type(version.file) is type(job.file):
             job.versions.append(version)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from ...actors.actor import SECOND_US
 from ..cluster.cluster import SimCluster, UnfitJob
 from ..judge.files import BatchFile, ServiceFile
-from ..judge.record import NEVER, Job, Process, Record, Span
+from ..judge.record import NEVER, JobTrace, Process, Record, Span
 from ..world.faults import AnyFault, Isolate
 from .trial import Trial, TrialRun
 
@@ -77,19 +77,19 @@ def _play_day(trial: Trial) -> SimCluster:
     return run.sim
 
 
-def _jobs_by_name(record: Record) -> dict[str, list[Job]]:
-    jobs: dict[str, list[Job]] = {}
+def _jobs_by_name(record: Record) -> dict[str, list[JobTrace]]:
+    jobs: dict[str, list[JobTrace]] = {}
     for job in record.jobs:
         jobs.setdefault(job.name, []).append(job)
     return jobs
 
 
-def _processes_of(record: Record, jobs: Sequence[Job]) -> list[Process]:
+def _processes_of(record: Record, jobs: Sequence[JobTrace]) -> list[Process]:
     ids = {job_id for job in jobs for job_id in job.ids}
     return [process for process in record.processes if process.job_id in ids and not process.is_helper]
 
 
-def _count_repeats(record: Record, jobs: Sequence[Job]) -> Repeats:
+def _count_repeats(record: Record, jobs: Sequence[JobTrace]) -> Repeats:
     file = jobs[0].file
     assert isinstance(file, BatchFile)
     attempts = _processes_of(record, jobs)
@@ -110,7 +110,7 @@ class _HostSpan(NamedTuple):
     end_s: float
 
 
-def _measure_downtime(record: Record, job: Job, faults: Sequence[AnyFault]) -> Downtime:
+def _measure_downtime(record: Record, job: JobTrace, faults: Sequence[AnyFault]) -> Downtime:
     assert isinstance(job.file, ServiceFile)
     wanted = job.file.fewest
     if job.file.every_host:

@@ -38,7 +38,7 @@ from ..world.faults import (
     place_of,
 )
 from ..world.schedule import START_US
-from .trial import Broken, Shape, Trial, TrialRun, play
+from .trial import Broken, ClusterShape, Trial, TrialRun, play
 
 T = TypeVar("T")
 MAX_RUNS = 600
@@ -201,7 +201,7 @@ class Shrinker:
     def _shape(self) -> None:
         """Reset cluster settings to their defaults where possible. FIFO links come first, to make reordering
         explicit."""
-        plain = Shape()
+        plain = ClusterShape()
         for name in ("fifo", "sync_us", "compact_entries", "cpus", "event_write_delay_ms", "history"):
             value = getattr(plain, name)
             if getattr(self.best.shape, name) != value:

@@ -62,7 +62,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
     """Whether its agent runs a health check, every 10 s and for at most 5 s."""
 
 
-class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class ClusterShape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The cluster of a trial."""
 
     masters: int = 3
@@ -167,7 +167,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     seed: int = 0
     """Determines the random choices of the world and its actors."""
-    shape: Shape = Shape()
+    shape: ClusterShape = ClusterShape()
     """The cluster."""
     bad_us: int = 30 * SECOND_US
     """Duration of the fault phase."""

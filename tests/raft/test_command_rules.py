@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import FrameworkId, OperationId
-from mesos_actor.protocol.messages.jobs import Job, JobKind
+from mesos_actor.protocol.messages.jobs import JobKind, StoredJob
 from mesos_actor.protocol.messages.registry import BASE_VERSION, AdmitFramework, AppendToJob, CreateJob, FrameworkRecord
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.raft.accounts import size_of
@@ -19,7 +19,7 @@ from tests.raft.registry_samples import F0, FOUND, denied, done, state
 def service(name: str, digest: str = "d", chunks: int = 1) -> CreateJob:
     """The first chunk of a service's submission."""
     admit = AdmitFramework(FrameworkInfo(name), OperationId(f"{name} {digest}"), 1, max_bytes=1 << 20)
-    return CreateJob(admit, Job("service", digest, chunks, (b"first",), 1), 100)
+    return CreateJob(admit, StoredJob("service", digest, chunks, (b"first",), 1), 100)
 
 
 def test_two_services_cannot_have_one_name_in_dns() -> None:
@@ -51,7 +51,7 @@ def test_a_new_submission_replaces_only_one_that_is_incomplete(chunks: int, expe
 )
 def test_what_is_kept_of_a_removed_job(kind: JobKind, outcome: str, first_bytes: int, kept: int) -> None:
     """The size is part of the rules: replicas of all releases must agree on it."""
-    job = Job(kind, "d", 1, (bytes(first_bytes), b"log"), 2)
+    job = StoredJob(kind, "d", 1, (bytes(first_bytes), b"log"), 2)
 
     record = FrameworkRecord(FrameworkId("f"), FrameworkInfo("f"), removed=True, outcome=outcome, job=job)
 
@@ -74,7 +74,7 @@ def test_new_jobs_may_fill_three_quarters_of_a_principals_space() -> None:
 def test_only_the_last_chunk_in_its_own_place_is_a_repetition(
     index: int, chunk: bytes, expected: tuple[bytes, ...] | None
 ) -> None:
-    after = job_with_chunk(Job("batch", "d", 1, (b"a",), 1), AppendToJob(F0, "d", index, chunk, 0, 0))
+    after = job_with_chunk(StoredJob("batch", "d", 1, (b"a",), 1), AppendToJob(F0, "d", index, chunk, 0, 0))
 
     assert (None if isinstance(after, str) else after.chunks) == expected
 
@@ -86,7 +86,7 @@ def test_a_command_may_be_as_large_as_the_log_takes_it() -> None:
 
 def test_only_a_service_takes_the_name_of_a_service() -> None:
     new, first = state(), service("web")
-    cron = replace(service("web", "cron"), job=Job("cron", "cron", 1, (b"first",), 1))
+    cron = replace(service("web", "cron"), job=StoredJob("cron", "cron", 1, (b"first",), 1))
     plain = AdmitFramework(FrameworkInfo("web"), OperationId("plain"), 1)
 
     assert len({done(apply(new, one)).framework_id for one in (plain, first, cron)}) == 3

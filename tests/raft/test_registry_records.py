@@ -14,7 +14,7 @@ from mesos_actor.protocol.ids import AgentId, ClusterId, FrameworkId, OperationI
 from mesos_actor.protocol.messages.access import Teams
 from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
 from mesos_actor.protocol.messages.hosts import Pool, PoolState
-from mesos_actor.protocol.messages.jobs import Job, JobWait, Progress
+from mesos_actor.protocol.messages.jobs import JobWait, Progress, StoredJob
 from mesos_actor.protocol.messages.quotas import TimeLimit
 from mesos_actor.protocol.messages.registry import (
     BASE_VERSION,
@@ -215,7 +215,7 @@ def test_a_client_changes_its_own_frameworks_and_nothing_else() -> None:
     assert str(mine) == "c-0000-token"
     foreign: list[Any] = [UpdateFramework(mine, of(BOB)), RemoveFramework(mine, 2)]
     foreign.append(AdmitFramework(of(ALICE), OperationId("p"), 2))
-    job = Job("batch", "digest", 1)
+    job = StoredJob("batch", "digest", 1)
     foreign.append(CreateJob(foreign[-1], job, 0))
     foreign.append(AppendToJob(mine, "digest", 0, b"", 0, 0))
     for attempt in foreign:

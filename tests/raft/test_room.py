@@ -12,7 +12,7 @@ from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
 from mesos_actor.protocol.messages.registry import AdmitFramework, MarkUnreachable
 from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.raft.room import STEP_DOWN_US, Room
+from mesos_actor.raft.room import STEP_DOWN_US, DiskStatus
 
 NEW = AdmitFramework(FrameworkInfo("f"), "", 0)  # type: ignore[arg-type]
 OLD = MarkUnreachable(AgentId("a"), 0)
@@ -24,7 +24,7 @@ class Clock:
 
 
 def test_with_little_room_only_new_work_is_refused() -> None:
-    room = Room(lambda: Clock.now_us)
+    room = DiskStatus(lambda: Clock.now_us)
     assert (room.refusal(NEW), room.condition) == ("", "")
 
     assert [room.record_space(FULL), room.record_space(FULL)] == [True, False]
@@ -37,7 +37,7 @@ def test_with_little_room_only_new_work_is_refused() -> None:
 
 def test_a_full_disk_refuses_all_writes_and_later_gives_up_leadership() -> None:
     clock = Clock()
-    room = Room(lambda: clock.now_us)
+    room = DiskStatus(lambda: clock.now_us)
 
     assert [room.record_failure("/w: the disk is full"), room.record_failure("/w: it is read-only")] == [True, False]
     assert room.refusal(OLD) == "This master can keep nothing now: /w: it is read-only"
@@ -54,7 +54,7 @@ def test_a_read_only_disk_takes_nothing_and_who_leads_others_hands_over(leads: b
     asked: list[str] = []
     leadership = SimpleNamespace(transfer=asked.append)
     replica = cast(Any, SimpleNamespace(engine=SimpleNamespace(leads=leads, others=others), leadership=leadership))
-    room = Room(lambda: Clock.now_us)
+    room = DiskStatus(lambda: Clock.now_us)
 
     room.on_disk(ReportCondition("clock", "it was set"), replica, lambda *_, **__: None)
     assert room.refusal(OLD) == ""
@@ -73,6 +73,6 @@ def test_a_leader_with_a_full_disk_logs_whether_it_can_hand_over(refusal: str, e
     replica, log = Mock(), Mock()
     replica.leadership.transfer.return_value = refusal
 
-    Room(lambda: Clock.now_us).on_disk(FULL, replica, log)
+    DiskStatus(lambda: Clock.now_us).on_disk(FULL, replica, log)
 
     log.assert_called_with("registry_hands_over", text=expected)

@@ -86,9 +86,14 @@ def broken(frozen: Interface, now: Interface) -> list[str]:
 # -- messages and records ---------------------------------------------------------------------------------------------
 
 
+def _frozen_name(cls: type) -> str:
+    """A class may be renamed, since only its tag is encoded. The tag is compared as one of its traits."""
+    return {"StoredJob": "Job"}.get(cls.__name__, cls.__name__)
+
+
 def _name(cls: type) -> str:
     """With the source folder or the feature, since several have a `Request`."""
-    return f"{cls.__module__.replace('features.', '').split('.')[1]}.{cls.__name__}"
+    return f"{cls.__module__.replace('features.', '').split('.')[1]}.{_frozen_name(cls)}"
 
 
 def _shapes(kind: Any, found: list[Any]) -> list[str]:
@@ -96,7 +101,7 @@ def _shapes(kind: Any, found: list[Any]) -> list[str]:
     match kind:
         case kinds.StructType() | kinds.NamedTupleType():
             found.append(kind)
-            return [kind.cls.__name__]
+            return [_frozen_name(kind.cls)]
         case kinds.Metadata():
             return _shapes(kind.type, found)
         case kinds.UnionType():

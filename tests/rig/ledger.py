@@ -16,7 +16,7 @@ from mesos_actor.simulation.judge.record import (
     NEVER,
     Amounts,
     EndedBy,
-    Job,
+    JobTrace,
     Process,
     Record,
     Span,
@@ -76,7 +76,7 @@ def read_ledger(lines: Iterable[str], record: Record) -> list[Process]:
     return list(processes.values())
 
 
-def _begin(job: Job, time_s: float, details: Sequence[str]) -> Process:
+def _begin(job: JobTrace, time_s: float, details: Sequence[str]) -> Process:
     host, job_id, task_id, index = details
     shape = job.file.group_of(task_id) if isinstance(job.file, BatchFile) else job.file
     assert shape is not None

@@ -24,7 +24,7 @@ from mesos_actor.simulation.judge.facts import RECONNECT_S
 from mesos_actor.simulation.judge.files import read_file
 from mesos_actor.simulation.judge.record import (
     NEVER,
-    Job,
+    JobTrace,
     Record,
     Trouble,
     TroubleKind,
@@ -120,7 +120,7 @@ class Person:
     def list_jobs(self) -> Any:
         return self.rows(f"jobs --all --since {self.premises.start_time}")
 
-    def apply(self, file: dict[str, Any], directory: str = ".") -> Job:
+    def apply(self, file: dict[str, Any], directory: str = ".") -> JobTrace:
         """Submit a batch or a service whose tasks write to the ledger, and tell the judge of the job."""
         witness = ["python3", "-IS", str(self.directory / "witness.py"), str(self.premises.ledger)]
         for shape in file.get("task", [file]):
@@ -134,17 +134,17 @@ class Person:
         version.done_s = self.premises.now_s()
 
         job_ids = [row["framework_id"] for row in self.list_jobs() if row["name"] == file["name"]]
-        job = Job(ids=job_ids, user=self.user, versions=[version])
+        job = JobTrace(ids=job_ids, user=self.user, versions=[version])
         self.premises.record.jobs.append(job)
         return job
 
-    def wait(self, job: Job, directory: str = ".") -> subprocess.CompletedProcess[str]:
+    def wait(self, job: JobTrace, directory: str = ".") -> subprocess.CompletedProcess[str]:
         """Wait for a batch, and tell the judge which outcome the cluster claims."""
         ended = self.attempt(f"cd {directory}; mesos-actor wait --timeout 3m {job.ids[0]}")
         self.record_outcome(job)
         return ended
 
-    def record_outcome(self, job: Job) -> None:
+    def record_outcome(self, job: JobTrace) -> None:
         """Tell the judge which outcome the cluster claims, if the job has ended."""
         for row in self.list_jobs():
             if row["framework_id"] in job.ids and row.get("ended_us"):

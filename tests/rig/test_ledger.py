@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.simulation.judge.files import read_file
-from mesos_actor.simulation.judge.record import Host, Job, Record, Trouble, TroubleKind, Version
+from mesos_actor.simulation.judge.record import Host, JobTrace, Record, Trouble, TroubleKind, Version
 from mesos_actor.simulation.judge.verdict import judge
 from tests.rig.ledger import HistoryRow, add_launches, add_pulls, read_ledger
 
@@ -20,7 +20,7 @@ SECOND = ["30 c2 start a1 job t.0 0", "39 c2 end 0"]
 
 def one_batch(ended_s: float = 40, **keys: object) -> Record:
     version = Version(sent_s=0, done_s=0, file=read_file({"name": "b", "task": [{"name": "t", **keys}]}))
-    job = Job(ids=["job"], user="ada", versions=[version], ended_s=ended_s, outcome="finished")
+    job = JobTrace(ids=["job"], user="ada", versions=[version], ended_s=ended_s, outcome="finished")
     return Record(end_s=200, hosts=[Host(name="a1", amounts={"cpus": 1_000, "mem": 128_000})], jobs=[job])
 
 

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.calls.lane import PIECE_BYTES, JournalReader, Receiver, Sender
-from mesos_actor.features.calls.shell import leases as leases_module
+from mesos_actor.features.calls.shell import lane_tasks as lane_tasks_module
 from mesos_actor.features.calls.shell.framework import Closing
-from mesos_actor.features.calls.shell.leases import LEASE, Leases
+from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK, LaneTasks
 from mesos_actor.features.calls.shell.state import Returned
 from mesos_actor.features.calls.shell.wire import ENDED
 from mesos_actor.simulation.cluster.interfaces.call_workers import SimWorker, wake
@@ -24,13 +24,13 @@ SECOND_US = 1_000_000
 
 
 def warm(**options: Any) -> LaneWorld:
-    """Return a world in which every agent has a lease, and calls are known to be short."""
+    """Return a world in which every agent has a lane task, and calls are known to be short."""
     world = LaneWorld(**options)
     world.sim.run(2)
     world.submit(300)
     world.finish()
     world.sim.run(0.1)
-    assert len(world.framework.leases.live) == len(world.sim.agents)
+    assert len(world.framework.lane_tasks.live) == len(world.sim.agents)
     return world
 
 
@@ -79,7 +79,7 @@ def test_a_journal_is_not_trusted_after_a_reboot() -> None:
     worker = in_a_batch(world)
     world.sim.world.cut(world.host.name, worker.agent.name)
     worker.host.crash()
-    world.sim.until(lambda: bool(world.framework.leases.ended))
+    world.sim.until(lambda: bool(world.framework.lane_tasks.ended))
     worker.lose_power()
     world.sim.world.heal()
     world.finish()
@@ -160,7 +160,7 @@ def test_a_call_leaves_a_dead_host_if_it_may_be_repeated_and_has_room(
     assert world.lost() == []
 
 
-def test_an_idle_lease_on_a_lost_host_does_not_count_as_a_worker() -> None:
+def test_an_idle_lane_task_on_a_lost_host_does_not_count_as_a_worker() -> None:
     world = warm(agents=1)
     world.framework.max_workers = 1
     world.sim.agents[0].crash(machine=True)
@@ -171,7 +171,7 @@ def test_an_idle_lease_on_a_lost_host_does_not_count_as_a_worker() -> None:
     world.finish(within_s=3)
 
 
-def test_consecutive_calls_keep_their_worker_when_a_lease_expires() -> None:
+def test_consecutive_calls_keep_their_worker_when_a_lane_task_expires() -> None:
     world = LaneWorld(agents=0)
     world.sim.add_agent("cpus:4;mem:1024")
     for _ in range(5):
@@ -204,7 +204,7 @@ def test_calls_finish_through_the_cluster_while_the_link_is_cut() -> None:
     world.finish()
 
     assert world.lost() == []
-    assert world.task_ids[during] == f"call-{during}" and world.task_ids[after].startswith(LEASE)
+    assert world.task_ids[during] == f"call-{during}" and world.task_ids[after].startswith(LANE_TASK)
 
 
 def test_without_a_handshake_calls_are_tasks_and_one_line_says_so() -> None:
@@ -224,7 +224,7 @@ def test_a_missed_address_is_asked_for() -> None:
     world.submit(2, took_us=SECOND_US)
     world.finish()
 
-    assert world.task_ids[1].startswith(LEASE)
+    assert world.task_ids[1].startswith(LANE_TASK)
 
 
 def test_calls_do_not_wait_behind_a_long_call() -> None:
@@ -236,7 +236,7 @@ def test_calls_do_not_wait_behind_a_long_call() -> None:
     assert all(number in world.errors for number in short)
 
 
-def test_a_busy_lease_has_its_next_batch_before_it_needs_it() -> None:
+def test_a_busy_lane_task_has_its_next_batch_before_it_needs_it() -> None:
     world = warm(agents=1)
     world.submit(30, took_us=2_000)
     world.finish()
@@ -257,7 +257,7 @@ def test_termination_cancels_the_calls_that_were_sent_ahead_and_retries_none() -
     assert {world.errors[number] for number in others} == {"cancelled"}
 
 
-def test_leases_work_without_master_and_agents() -> None:
+def test_lane_tasks_work_without_master_and_agents() -> None:
     world = warm()
     for host in (world.sim.master, *(agent.host for agent in world.sim.agents)):
         host.crash()
@@ -286,7 +286,7 @@ def test_workers_shrink_and_grow_with_the_queue() -> None:
     world.finish(within_s=11)
 
 
-def test_single_calls_on_the_submitters_host_bypass_the_lane_and_keep_their_lease() -> None:
+def test_single_calls_on_the_submitters_host_bypass_the_lane_and_keep_their_lane_task() -> None:
     world = warm(agents=1, near=True)
     world.loss, first = 1, world.submitted
     for _ in range(12):
@@ -315,9 +315,9 @@ def test_the_call_after_a_long_local_call_waits_for_its_slot_and_starts_no_secon
     world.submit(1, took_us=10 * SECOND_US)
     world.submit(1)
     world.sim.run(9)
-    world.sim.until(lambda: world.framework.leases.lent is None)
+    world.sim.until(lambda: world.framework.lane_tasks.lent is None)
 
-    assert world.framework.leases.count() == len(world.framework.leases.imminent) == 1
+    assert world.framework.lane_tasks.count() == len(world.framework.lane_tasks.imminent) == 1
     world.finish()
 
 
@@ -352,7 +352,7 @@ def test_random_faults_break_no_invariant(seed: int) -> None:
     world = LaneWorld(seed, 3, seed % 2, plan, near=seed >= 2)
     sim, rng = world.sim, world.rng
     for _ in range(20):
-        if seed >= 2:  # so that the next call finds a lent lease
+        if seed >= 2:  # so that the next call finds a lent lane task
             world.loss = 0
             world.submit(3)
             world.finish(within_s=1_500)
@@ -377,20 +377,20 @@ def test_random_faults_break_no_invariant(seed: int) -> None:
 
     world.finish(within_s=1_500)
     sim.check()
-    assert any(task_id.startswith(LEASE) for task_id in world.task_ids.values())
+    assert any(task_id.startswith(LANE_TASK) for task_id in world.task_ids.values())
     assert bool(world.channel.calls) == (seed >= 2)
 
 
 PLANTED: dict[str, tuple[object, str, object, Callable[[], None], str]] = {
-    "a lent lease is taken back during its call": (
-        Leases,
+    "a lent lane task is taken back during its call": (
+        LaneTasks,
         "recall",
-        lambda leases: leases.lent and leases.on_returned(Returned()),
+        lambda lane_tasks: lane_tasks.lent and lane_tasks.on_returned(Returned()),
         test_calls_do_not_wait_behind_a_long_local_call,
         "while it was lent",
     ),
     "every unanswered local call counts as unread": (
-        leases_module,
+        lane_tasks_module,
         "UNREAD",
         ENDED,
         partial(test_a_local_call_is_lost_only_if_its_process_has_read_it, 0.001, True, "worker"),
@@ -411,7 +411,7 @@ PLANTED: dict[str, tuple[object, str, object, Callable[[], None], str]] = {
         "too often",
     ),
     "a journal is trusted after a reboot": (
-        Leases,
+        LaneTasks,
         "_is_intact",
         lambda *_: True,
         test_a_journal_is_not_trusted_after_a_reboot,
@@ -450,7 +450,7 @@ def test_terminating_a_call_harms_no_other(seed: int) -> None:
     terminate_one_call(seed)
 
 
-def test_killing_a_lease_that_has_other_calls_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Leases, "isolate", lambda leases, _number: next(iter(leases.live), ""))
+def test_killing_a_lane_task_that_has_other_calls_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(LaneTasks, "isolate", lambda lane_tasks, _number: next(iter(lane_tasks.live), ""))
     with pytest.raises(InvariantViolation, match="harmed"):
         list(map(terminate_one_call, range(12)))

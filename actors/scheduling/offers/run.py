@@ -28,7 +28,7 @@ from ....protocol.resources.details import REVOCABLE
 from ..elastic import is_owed, poorer_rivals, share_with_next
 from ..host import Host
 from ..queue.demand import PendingDemand
-from ..queue.nodes import Group, JobQueue, Node, QueueEntry, UserNode
+from ..queue.nodes import InnerNode, JobQueue, Node, QueueEntry, UserNode
 from ..quota_rules import OwedRoles, counts_towards_guarantee
 from ..state import SchedulingState, Withheld
 from .allocation import Allocation
@@ -277,7 +277,9 @@ class _Run:
         """Put the parked jobs back. Those without room in their quota may still get their reservations."""
         state = self.state
         for node in self._parked:
-            if (isinstance(node, Group) and node.order) or (isinstance(node, QueueEntry) and state.may_compete(node)):
+            if (isinstance(node, InnerNode) and node.order) or (
+                isinstance(node, QueueEntry) and state.may_compete(node)
+            ):
                 state.tree.enter(node)
 
         self._may_park = False
@@ -453,11 +455,11 @@ class _Run:
             yield from (_Turn(job) for job in state.preferred() if role.path in job.scopes and counts(job))
             yield from map(_Turn, self._walk(role, counts))
 
-    def _walk(self, group: Group, selects: Selection = None) -> Iterator[QueueEntry]:
+    def _walk(self, group: InnerNode, selects: Selection = None) -> Iterator[QueueEntry]:
         for _, _, _, node in group.order:
             if isinstance(node, JobQueue):
                 yield from self._walk_queue(node, selects)
-            elif isinstance(node, Group):
+            elif isinstance(node, InnerNode):
                 yield from self._walk(node, selects)
             elif isinstance(node, QueueEntry) and (selects is None or selects(node)):
                 yield node
@@ -505,7 +507,7 @@ class _Run:
             yield from takewhile(lambda earlier: state.tree.sort_key_of(earlier) < sort_key, queue)
         yield job
 
-    def _could_reclaim(self, elastic: QueueEntry, owner: Group, share: int, job: QueueEntry) -> bool:
+    def _could_reclaim(self, elastic: QueueEntry, owner: InnerNode, share: int, job: QueueEntry) -> bool:
         """Whether `job`, of the role or user `owner`, could preempt elastic work whose own has `share`."""
         if job.pending is None or self.state.outranks(elastic, job):
             return False
@@ -514,7 +516,7 @@ class _Run:
     def _outranking(self, job: QueueEntry) -> list[QueueEntry]:
         """The waiting jobs of higher priority in the job's group, highest first."""
         state = self.state
-        group: Group = job.user
+        group: InnerNode = job.user
         if state.priority_group(job) == job.role:
             group = job.user.role.own
 
@@ -525,9 +527,9 @@ class _Run:
         return sorted(peers, key=state.priority_of, reverse=True)
 
 
-def _above_priority(group: Group, priority: int) -> Iterator[QueueEntry]:
+def _above_priority(group: InnerNode, priority: int) -> Iterator[QueueEntry]:
     for _, _, _, node in group.order:
-        if isinstance(node, Group):
+        if isinstance(node, InnerNode):
             yield from _above_priority(node, priority)
         elif isinstance(node, QueueEntry) and node.preferences.priority > priority:
             yield node

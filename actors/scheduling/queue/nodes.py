@@ -25,7 +25,7 @@ class Node:
 
     __slots__ = ("amounts", "name", "parent", "past", "picks", "sort_key", "weight_milli")
 
-    def __init__(self, name: str, parent: Group | None, amounts: Vector) -> None:
+    def __init__(self, name: str, parent: InnerNode | None, amounts: Vector) -> None:
         self.name = name
         self.parent = parent
         self.amounts = amounts
@@ -39,31 +39,31 @@ class Node:
         """Its entry in `parent.order`; None while no job below it can receive offers."""
 
 
-class Group(Node):
+class InnerNode(Node):
     """An inner node. `order` lists its live children in allocation order."""
 
     __slots__ = ("order",)
 
-    def __init__(self, name: str, parent: Group | None, amounts: Vector) -> None:
+    def __init__(self, name: str, parent: InnerNode | None, amounts: Vector) -> None:
         super().__init__(name, parent, amounts)
         self.order: list[SortKey] = []
 
 
-class RoleNode(Group):
+class RoleNode(InnerNode):
     """A role. `own` is the parent of its users: the role itself, or its virtual leaf if it has child roles."""
 
     __slots__ = ("children", "jobs", "own", "path", "users")
 
-    def __init__(self, path: str, parent: Group | None, amounts: Vector) -> None:
+    def __init__(self, path: str, parent: InnerNode | None, amounts: Vector) -> None:
         super().__init__(path.rpartition("/")[2], parent, amounts)
         self.path = path
         self.children: dict[str, RoleNode] = {}
         self.jobs: dict[FrameworkId, QueueEntry] = {}
         self.users: dict[str, UserNode] = {}
-        self.own: Group = self
+        self.own: InnerNode = self
 
 
-class UserNode(Group):
+class UserNode(InnerNode):
     """A principal in one role, and in the roles below it that have no share of their own.
 
     Its children are its job queue and its other frameworks.
@@ -79,7 +79,7 @@ class UserNode(Group):
         self.queue = JobQueue(self, amounts)
 
 
-class JobQueue(Group):
+class JobQueue(InnerNode):
     """One user's batches in one role. What each of them holds does not change their order."""
 
     __slots__ = ("advanced_us", "rescued_us", "signatures")

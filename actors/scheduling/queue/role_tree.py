@@ -31,7 +31,7 @@ from ..vectors import Kinds, Vector
 from .demand import Preferences
 from .nodes import (
     DEFAULT_WEIGHT_MILLI,
-    Group,
+    InnerNode,
     JobQueue,
     Node,
     QueueEntry,
@@ -51,7 +51,7 @@ class RoleTree:
 
     def __init__(self, kinds: Kinds) -> None:
         self._kinds = kinds
-        self.root = Group("", None, kinds.zero)
+        self.root = InnerNode("", None, kinds.zero)
         self.roles: dict[str, RoleNode] = {}
         """Path -> role, for roles with a framework in their subtree."""
         self.weights: dict[str, int] = {}
@@ -68,25 +68,25 @@ class RoleTree:
 
     # -- order
 
-    def first(self, group: Group | None = None) -> QueueEntry | None:
+    def first(self, group: InnerNode | None = None) -> QueueEntry | None:
         """The job who is next in the group or the whole tree, or None when there is none."""
         order = (group or self.root).order
         while order:
             node = order[0][3]
-            if not isinstance(node, Group):
+            if not isinstance(node, InnerNode):
                 assert isinstance(node, QueueEntry)
                 return node
             order = node.order
         return None
 
-    def walk(self, group: Group | None = None) -> Iterator[QueueEntry]:
+    def walk(self, group: InnerNode | None = None) -> Iterator[QueueEntry]:
         """Yield the live jobs in order. The tree must not change during the iteration."""
         for entry in (group or self.root).order:
             node = entry[3]
             if isinstance(node, QueueEntry):
                 yield node
             else:
-                assert isinstance(node, Group)
+                assert isinstance(node, InnerNode)
                 yield from self.walk(node)
 
     def outermost(self, paths: Iterable[str]) -> list[RoleNode]:
@@ -165,7 +165,7 @@ class RoleTree:
         for group in groups:
             for _, _, _, node in group.order:
                 node.sort_key = self.sort_key_of(node)
-                if isinstance(node, Group) and not isinstance(node, JobQueue):
+                if isinstance(node, InnerNode) and not isinstance(node, JobQueue):
                     groups.append(node)
             group.order[:] = sorted(node.sort_key for _, _, _, node in group.order if node.sort_key is not None)
 
@@ -192,7 +192,7 @@ class RoleTree:
         for user in self._changed_users:
             if self.usage.half_life_us or user.past or user.role.past:
                 self._record(user, (user.role.path, user.principal or "-"), now_us)
-                role: Group | None = user.role
+                role: InnerNode | None = user.role
                 while isinstance(role, RoleNode):
                     roles[role] = None
                     role = role.parent
@@ -337,7 +337,7 @@ class RoleTree:
         if node is not None:
             return node
         above, slash, _ = path.rpartition("/")
-        parent: Group = self._role(above) if slash else self.root
+        parent: InnerNode = self._role(above) if slash else self.root
         node = RoleNode(path, parent, self._kinds.zero)
         node.weight_milli = self.weights.get(path, DEFAULT_WEIGHT_MILLI)
         self.roles[path] = node
@@ -349,7 +349,7 @@ class RoleTree:
 
     def _open_leaf(self, role: RoleNode) -> None:
         """Move a role's users into its virtual leaf when it gets its first child role."""
-        leaf = Group(".", role, role.amounts)
+        leaf = InnerNode(".", role, role.amounts)
         leaf.picks = role.picks
         leaf.order = role.order
         role.order = []

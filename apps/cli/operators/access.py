@@ -25,7 +25,7 @@ from ....protocol.validation.access import changed_table
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ..events import Since, Until, local_time, period_us
-from ..options import CLUSTER, AsJson, Group
+from ..options import CLUSTER, AsJson, Subcommands
 from ..output import Column, fail, note, print_rows, printable
 
 Name = Annotated[str, Argument(metavar="NAME", help="A user, or @GROUP.")]
@@ -200,4 +200,4 @@ def role(cluster: Connection = CLUSTER) -> None:
     print(cluster.ask(ask_role))
 
 
-access = Group("Give users and groups their roles, Unix users and rights.", set_rule, show, check, role, off)
+access = Subcommands("Give users and groups their roles, Unix users and rights.", set_rule, show, check, role, off)

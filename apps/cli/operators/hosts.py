@@ -31,7 +31,7 @@ from ....runtime.connection import Connection, new_id
 from ....runtime.moments import unix_time_s
 from ...terminal.listing import listing
 from ..events import holder_text, local_time, poll
-from ..options import CLUSTER, AsJson, Group
+from ..options import CLUSTER, AsJson, Subcommands
 from ..output import Column, fail, note, print_rows, printable
 
 if TYPE_CHECKING:
@@ -279,4 +279,4 @@ def _change_machines(cluster: Connection, action: str, hosts: list[str]) -> None
     print(f"{', '.join(hosts)}: {'cancelled' if action == 'cancel' else action}")
 
 
-maintenance = Group("Plan maintenance, and take hosts down and up.", schedule, list_machines, cancel, down, up)
+maintenance = Subcommands("Plan maintenance, and take hosts down and up.", schedule, list_machines, cancel, down, up)

@@ -30,7 +30,7 @@ from ...daemon.start_config import StartConfig
 from ...terminal.signatures import keyword, parameters_of, set_parameters
 from .. import contexts
 from ..exit_status import Exit
-from ..options import CLUSTER, Group, SecureConnection, Timeout, number_option, seconds_option
+from ..options import CLUSTER, SecureConnection, Subcommands, Timeout, number_option, seconds_option
 from ..output import fail, note
 from . import serve
 from .keys import warn_of_credentials
@@ -115,7 +115,7 @@ def _for_others(masters: list[str]) -> list[str]:
     return [master for master in masters if master and not is_loopback(host_and_port("masters", master)[0])]
 
 
-invite = Group("Print a command with which an agent or a user joins this cluster.", agent, user)
+invite = Subcommands("Print a command with which an agent or a user joins this cluster.", agent, user)
 
 
 def join(

@@ -27,7 +27,7 @@ from ....transport.settings import TransportSettings
 from ....transport.zmq_sockets import Dialled
 from ...terminal.listing import listing
 from ..events import local_time
-from ..options import CLUSTER, AsJson, Group, KeyDir, SecureConnection
+from ..options import CLUSTER, AsJson, KeyDir, SecureConnection, Subcommands
 from ..output import Column, fail, note, print_rows
 
 PROBES_AT_ONCE = 100
@@ -280,7 +280,7 @@ def revoke_in_cluster(cluster: SecureConnection, name: str, *, spares_hosts: boo
         fail(f"a file admits {name}; delete {file} on every master, and wherever else it was copied")
 
 
-keys = Group(
+keys = Subcommands(
     "List and revoke keys, rotate the cluster's key, and make keys for masters and agents.",
     *(list_keys, revoke, rotate, retire, master, agent),
 )

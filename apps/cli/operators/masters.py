@@ -16,7 +16,7 @@ from ....runtime.progress import activity
 from ....runtime.registry_client import MasterStatus, describe, leader_of
 from ...terminal.listing import listing
 from ..exit_status import Exit
-from ..options import CLUSTER, SLOW_CLUSTER, SLOWEST_CLUSTER, AsJson, Group, is_typed
+from ..options import CLUSTER, SLOW_CLUSTER, SLOWEST_CLUSTER, AsJson, Subcommands, is_typed
 from ..output import Column, Row, fail, note, print_rows, size
 
 SILENT_MS = 2_000
@@ -220,4 +220,4 @@ def _change(cluster: Connection, master: str, adds: bool) -> None:
     print(f"{name} was {'added' if adds else 'removed'}")
 
 
-masters = Group(show_masters, transfer, add, remove)
+masters = Subcommands(show_masters, transfer, add, remove)

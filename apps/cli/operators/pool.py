@@ -16,7 +16,7 @@ from ....protocol.messages.hosts import RemovePool
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import Quantity, duration
 from ...terminal.listing import listing
-from ..options import CLUSTER, AsJson, Group
+from ..options import CLUSTER, AsJson, Subcommands
 from ..output import Column, fail, note, print_applied, print_object, print_rows, printable
 from ..views.columns import resource_columns
 
@@ -142,7 +142,7 @@ def remove(
         note(f"mesos-actor: these hosts may still cost money: {' '.join(hosts)}")
 
 
-pool = Group(
+pool = Subcommands(
     "Start and end hosts automatically (autoscaling): apply, list, show, remove, demand.",
     apply,
     list_pools,

@@ -15,7 +15,7 @@ from ....protocol.messages.quotas import Quota, UpdateQuotas
 from ....protocol.validation.quotas import amounts_text
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
-from ..options import CLUSTER, AsJson, Group
+from ..options import CLUSTER, AsJson, Subcommands
 from ..output import Column, fail, print_rows
 from ..views.columns import resource_columns
 
@@ -115,4 +115,4 @@ def weight(
     print(f"{role}: weight {value}")
 
 
-quota = Group("Guarantee resources to roles, and limit them: list, set, remove.", list_quotas, set_quota, remove)
+quota = Subcommands("Guarantee resources to roles, and limit them: list, set, remove.", list_quotas, set_quota, remove)

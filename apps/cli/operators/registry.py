@@ -27,7 +27,7 @@ from ....runtime.registry_client import RegistryText, read_registry
 from ....runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, STORE_FILE
 from ....transport.security import SERVICE_USER, key_file, load_keys, user_key_dir
 from ...backups.file import BackupWriter, read_backup, replacing
-from ..options import CLUSTER, SLOW_CLUSTER, AsJson, Group
+from ..options import CLUSTER, SLOW_CLUSTER, AsJson, Subcommands
 from ..output import Column, Row, age, fail, note, print_object, print_rows
 
 WORK_DIR_MODE = 0o711
@@ -461,4 +461,4 @@ def _reading(file: Path) -> Iterator[BinaryIO]:
         fail(f"{file}: {error.strerror}; name a file that `mesos-actor registry export` has written", 2)
 
 
-registry = Group("Show, back up and restore the masters' state: show, export, import.", show, export, import_)
+registry = Subcommands("Show, back up and restore the masters' state: show, export, import.", show, export, import_)

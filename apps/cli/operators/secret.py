@@ -16,7 +16,7 @@ from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, RemoveSecr
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ..events import local_time
-from ..options import CLUSTER, AsJson, Group, SecureConnection
+from ..options import CLUSTER, AsJson, SecureConnection, Subcommands
 from ..output import Column, fail, print_rows
 
 Name = Annotated[str, Argument(metavar="NAME", help="The secret's name, which is also its file name in a task.")]
@@ -93,4 +93,4 @@ def list_secrets(as_json: AsJson = False, cluster: Connection = CLUSTER) -> None
     print_rows(cluster.query("secrets"), SECRETS, as_json, "there are no secrets")
 
 
-secret = Group("Store secrets that tasks get as files or variables.", set_secret, remove, list_secrets)
+secret = Subcommands("Store secrets that tasks get as files or variables.", set_secret, remove, list_secrets)

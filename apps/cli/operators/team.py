@@ -18,7 +18,7 @@ from ....protocol.access import GROUP_PREFIX, Access
 from ....protocol.messages.access import AccessRule, Teams
 from ....protocol.validation.access import changed_table
 from ....runtime.connection import Connection
-from ..options import CLUSTER, Group, SecureConnection
+from ..options import CLUSTER, SecureConnection, Subcommands
 from ..output import fail, note
 from . import invitations, keys
 from .access import Force
@@ -79,4 +79,4 @@ def remove(user: Member, force: Force = False, cluster: SecureConnection = CLUST
         keys.revoke_in_cluster(cluster, user, spares_hosts=True)
 
 
-team = Group("Add and remove members, and print the teams as a file.", show, add, remove)
+team = Subcommands("Add and remove members, and print the teams as a file.", show, add, remove)

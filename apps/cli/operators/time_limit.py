@@ -13,7 +13,7 @@ from ....protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import Quantity
 from ...terminal.listing import listing
-from ..options import CLUSTER, AsJson, Group
+from ..options import CLUSTER, AsJson, Subcommands
 from ..output import Column, fail, note, print_rows
 
 OfRole = Annotated[str, Option("--role", metavar="ROLE", help="For this role and its sub-roles.")]
@@ -102,7 +102,7 @@ def _read_present(cluster: Connection, role: str, partition: str) -> TimeLimit:
     return replace(empty, default_ms=rows[0]["default_ms"], max_ms=rows[0]["max_ms"], idle_ms=rows[0]["idle_ms"])
 
 
-time_limit = Group(
+time_limit = Subcommands(
     "Give roles and partitions default and maximum time limits: list, set, remove.",
     list_time_limits,
     set_time_limit,

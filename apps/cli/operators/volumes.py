@@ -20,7 +20,7 @@ from ....protocol.resources.text import milli_of, scalar_text
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import amount
 from ...terminal.listing import listing
-from ..options import CLUSTER, AsJson, Group
+from ..options import CLUSTER, AsJson, Subcommands
 from ..output import Column, Row, fail, note, print_rows, printable
 from .hosts import agents_of
 
@@ -150,7 +150,7 @@ def list_reservations(
     print_rows(rows, RESERVATIONS, as_json, "no reservations")
 
 
-reservation = Group(
+reservation = Subcommands(
     "Reserve resources of a host for a role, and undo that.", list_reservations, add_reservation, remove_reservation
 )
 
@@ -267,4 +267,6 @@ def _size_milli(size: str) -> int:
     return size_milli
 
 
-volume = Group("Persistent volumes: directories that outlive their tasks.", list_volumes, create, resize, move, destroy)
+volume = Subcommands(
+    "Persistent volumes: directories that outlive their tasks.", list_volumes, create, resize, move, destroy
+)

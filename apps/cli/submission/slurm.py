@@ -10,7 +10,7 @@ from typing import Annotated
 from typer import Argument
 
 from ....features.optional import has_feature
-from ..options import Group
+from ..options import Subcommands
 from ..output import fail, note
 
 
@@ -42,4 +42,4 @@ def install(
         note(f'  export PATH={shlex.quote(str(directory))}:"$PATH"')
 
 
-slurm = Group("Install sbatch, srun, squeue and Slurm's other commands.", install)
+slurm = Subcommands("Install sbatch, srun, squeue and Slurm's other commands.", install)

@@ -52,15 +52,15 @@ class CallContent:
         """Return the same call with other pickled arguments, without copying the rest."""
         return CallContent(self.parcel, self.modules, self.modules_name, self.function_name, arguments, self.shared)
 
-    def lease(self) -> CallContent:
-        """Return the content of a lease for calls with the same modules, and with no other parts."""
+    def for_lane_task(self) -> CallContent:
+        """Return the content of a lane task for calls with the same modules, and with no other parts."""
         manifest = msgspec.structs.replace(self.parcel.manifest, inline=b"")
-        data = msgspec.msgpack.encode(CallData(manifest=manifest, lease=True))
+        data = msgspec.msgpack.encode(CallData(manifest=manifest, is_lane_task=True))
         return CallContent(Parcel(manifest, self.parcel.blocks), self.modules, self.modules_name, shared=data)
 
-    def runs_on(self, lease: CallContent) -> bool:
-        """Whether a lease with that content has the files that this call needs."""
-        return self.parts <= lease.parts and self.modules_name == lease.modules_name
+    def runs_on(self, lane_task: CallContent) -> bool:
+        """Whether a lane task with that content has the files that this call needs."""
+        return self.parts <= lane_task.parts and self.modules_name == lane_task.modules_name
 
     def _encoded(self, arguments: bytes = b"") -> bytes:
         if self.parts:

@@ -156,7 +156,7 @@ class ClusterExecutor(Executor):
                 raise TypeError("max_tasks_per_child must be an integer")
             if max_tasks_per_child < 1:
                 raise _WrongValue("max_tasks_per_child must be >= 1")
-            lane = False  # a worker counts tasks, and a lease is one task with many calls
+            lane = False  # a worker counts tasks, and a lane task is one task with many calls
         if gpus and slots > 1:
             raise InvalidInput("slots: the calls of a worker would share its GPUs; leave it at 1")
         others: dict[str, Any] = dict(resources or {})

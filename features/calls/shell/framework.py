@@ -1,7 +1,7 @@
 """The scheduler behind `ClusterExecutor`: assigns calls to workers. Pure: calls and results are opaque bytes.
 
 A worker is a long-lived executor process of the agent's interpreter with a fixed number of slots. A call is one task
-until its worker's direct link is up; then the worker's tasks are leases, which run many calls each (leases.py).
+until its worker's direct link is up; then the worker's tasks are lane tasks, which run many calls each (lane_tasks.py).
 A call that never started is given to another worker; one whose worker died is retried only `retries` times, because it
 may have had side effects. Results arrive in the terminal update, or, above `INLINE_BYTES`, in a file of the
 worker's sandbox, which is read from the agent piece by piece.
@@ -36,7 +36,7 @@ from ..lane import MAX_WINDOW_CALLS, Reply
 from ..values import Parcel, Question
 from . import wire
 from .content import CallContent
-from .leases import Leases
+from .lane_tasks import LaneTasks
 from .module_store import ModulesSent, StoredModules
 from .outbox import OUTBOX
 from .output import show
@@ -237,7 +237,7 @@ class CallableFramework(Framework):
     failover_timeout_s = FAILOVER_TIMEOUT_S
     is_attended = True
     handles_drains = True
-    """A drain waits for running calls, which may not be safe to repeat. Leases expire by themselves."""
+    """A drain waits for running calls, which may not be safe to repeat. Lane tasks expire by themselves."""
     slow_callback_s = 5.0
     """One callback settles a whole batch, and runs the done-callbacks of all its futures."""
 
@@ -266,7 +266,7 @@ class CallableFramework(Framework):
         self.launched: dict[str, Call] = {}
         self.links = Links(self, dialer, submitter.tell)
         self.workers = Workers(self, worker, slots, self.links)
-        self.leases = Leases(self, self, self.links, borrower)
+        self.lane_tasks = LaneTasks(self, self, self.links, borrower)
         #: Agent with a different Python version -> its error message.
         self.refused: dict[AgentId, str] = {}
         self.reads = CallReads(self)
@@ -284,7 +284,7 @@ class CallableFramework(Framework):
         self.ticking = False
         #: Task id -> a lost call that may or may not have started.
         self.lost_calls: dict[str, _LostCall] = {}
-        #: Task id -> status, for calls and leases whose latest state is UNREACHABLE.
+        #: Task id -> status, for calls and lane tasks whose latest state is UNREACHABLE.
         self.unreachable_tasks: dict[str, Status] = {}
         self.is_suppressed = False
         #: Whether calls were left over from the last offer because one message holds no more.
@@ -329,15 +329,15 @@ class CallableFramework(Framework):
         if isinstance(value, Submitted):
             self.waiting[value.number] = Call(value.number, value.content)
             if value.content.needs_credential and self.workers.add_credential():
-                for lease in list(self.leases.live.values()):
-                    self.leases.close(lease)
+                for lane_task in list(self.lane_tasks.live.values()):
+                    self.lane_tasks.close(lane_task)
             if self._posted and isinstance(self._posted[0], Submitted) and value.number % MAX_WINDOW_CALLS:
                 return  # collect a batch
         elif isinstance(value, Received):
             self.links.on_frame(value.worker)
-            self.leases.on_reply(value.worker, _REPLIES.decode(value.frame))
+            self.lane_tasks.on_reply(value.worker, _REPLIES.decode(value.frame))
         elif isinstance(value, Returned):
-            self.leases.on_returned(value)
+            self.lane_tasks.on_returned(value)
         elif isinstance(value, ModulesSent):
             self._on_modules_sent(value)
         elif isinstance(value, Cancelled):
@@ -378,7 +378,7 @@ class CallableFramework(Framework):
 
     def _close(self, closing: Closing) -> None:
         self.closing = True
-        self.leases.recall()
+        self.lane_tasks.recall()
         self.terminated = self.terminated or closing.grace_s is not None
         if closing.drop:
             self.dropping = True
@@ -387,7 +387,7 @@ class CallableFramework(Framework):
             self.take_back(calls)
         if closing.grace_s is not None:
             self.hurry()
-            for task_id in (*self.launched, *self.leases.live):
+            for task_id in (*self.launched, *self.lane_tasks.live):
                 self.kill(task_id, grace_s=closing.grace_s)
 
     def _kill_unwanted(self) -> None:
@@ -395,29 +395,29 @@ class CallableFramework(Framework):
         for number in list(self.to_kill):
             if self.waiting.pop(number, None):
                 self.settle(number, (), TERMINATED)
-            elif task_id := tasks.get(number) or self.leases.isolate(number):
+            elif task_id := tasks.get(number) or self.lane_tasks.isolate(number):
                 self.kill(task_id, grace_s=self.to_kill.pop(number))
 
     def _advance(self) -> None:
         """Do the work that any event may have made possible. Must be the last action of a callback."""
         if self.to_kill:
             self._kill_unwanted()
-        self.leases.dispatch()
+        self.lane_tasks.dispatch()
         if not (self.waiting or self.launched or self.closing):
-            self.leases.lend()
+            self.lane_tasks.lend()
         self._awaits_modules = not self._prepare_modules()
         self._revive_if_needed()
         self._suppress_if_idle()
-        if not self.ticking and (self.workers or self.leases.live or self.leases.ended):
+        if not self.ticking and (self.workers or self.lane_tasks.live or self.lane_tasks.ended):
             self.ticking = True
             self.set_timer(TICK, TICK_S)
-        is_running = bool(self.launched or self.leases.live)
+        is_running = bool(self.launched or self.lane_tasks.live)
         self.waits.set_waiting(bool(self.waiting) and not is_running)
         self.waits.set_backlog(is_running and not self.is_suppressed and self._needs_offers())
         if (
             self.closing
-            and not (self.waiting or self.launched or self.lost_calls or self.reads.busy() or self.leases.busy())
-            and self.leases.release_all()
+            and not (self.waiting or self.launched or self.lost_calls or self.reads.busy() or self.lane_tasks.busy())
+            and self.lane_tasks.release_all()
         ):
             self.links.close_all()
             self.stop()
@@ -437,8 +437,10 @@ class CallableFramework(Framework):
     def _needs_offers(self) -> bool:
         if self._awaits_memory or self._awaits_modules:
             return False
-        leases = self.leases
-        return len(self.waiting) > len(leases.imminent) and len(self.launched) + leases.count() < self.max_workers
+        lane_tasks = self.lane_tasks
+        return (
+            len(self.waiting) > len(lane_tasks.imminent) and len(self.launched) + lane_tasks.count() < self.max_workers
+        )
 
     def _seeks_room(self) -> bool:
         return self._needs_offers() or (
@@ -488,10 +490,10 @@ class CallableFramework(Framework):
             if tasks and (size > room or len(tasks) >= MAX_TASKS_PER_ACCEPT):
                 self.cut_short = True
                 break
-            if self.leases.can_serve(worker, call):
-                lease = self.leases.open(worker, call)
-                task_id = lease.task_id
-                data = lease.content.data
+            if self.lane_tasks.can_serve(worker, call):
+                lane_task = self.lane_tasks.open(worker, call)
+                task_id = lane_task.task_id
+                data = lane_task.content.data
             elif self._launch(call, worker):
                 task_id = call.task_id
                 data = call.content.data
@@ -534,8 +536,10 @@ class CallableFramework(Framework):
                 self.submitter.tell(data[1:].decode(errors="replace"))
         elif data[:1] == wire.RELAYED:
             reply = _REPLIES.decode(data[1:])
-            if (lease := self.leases.live.get(reply.task_id)) and lease.worker.info.executor_id == executor_id:
-                self.leases.on_reply(lease.worker, reply)
+            if (
+                lane_task := self.lane_tasks.live.get(reply.task_id)
+            ) and lane_task.worker.info.executor_id == executor_id:
+                self.lane_tasks.on_reply(lane_task.worker, reply)
                 self._advance()
         elif data[:1] == wire.PARTS:
             answer = OUTBOX.answer(_QUESTIONS.decode(data[1:]))
@@ -548,7 +552,7 @@ class CallableFramework(Framework):
         if status.state is not TaskState.UNREACHABLE:
             if self.unreachable_tasks.pop(task_id, None):
                 self.cancel_timer(UNREACHABLE_TIMER + task_id)
-        elif task_id not in self.unreachable_tasks and (task_id in self.launched or task_id in self.leases.live):
+        elif task_id not in self.unreachable_tasks and (task_id in self.launched or task_id in self.lane_tasks.live):
             self.unreachable_tasks[task_id] = status
             self.set_timer(UNREACHABLE_TIMER + task_id, status.patience_ms / 1_000)
         self._apply_status(status, ended=status.state in TERMINAL or status.state is TaskState.UNKNOWN)
@@ -556,14 +560,14 @@ class CallableFramework(Framework):
 
     def _is_silent(self, task_id: str) -> bool:
         """Whether an unreachable task's worker does not answer, while a master could report its agent's return."""
-        lease = self.leases.live.get(task_id)
-        worker = lease.worker if lease else self.launched[task_id].worker
+        lane_task = self.lane_tasks.live.get(task_id)
+        worker = lane_task.worker if lane_task else self.launched[task_id].worker
         return self.connected and not (worker is not None and self.links.is_up(worker))
 
     def _is_replaceable(self, task_id: str) -> bool:
         """Whether all calls of an unreachable task may run again, so that none needs to wait for its host."""
-        lease = self.leases.live.get(task_id)
-        calls = [call for call, _, _ in lease.window] if lease else [self.launched[task_id]]
+        lane_task = self.lane_tasks.live.get(task_id)
+        calls = [call for call, _, _ in lane_task.window] if lane_task else [self.launched[task_id]]
         return bool(calls) and all(map(self._has_retries, calls)) and self._is_silent(task_id)
 
     def _has_retries(self, call: Call) -> bool:
@@ -593,13 +597,13 @@ class CallableFramework(Framework):
         self._apply_status(self.unreachable_tasks.pop(task_id), ended=True)
 
     def _apply_status(self, status: Status, ended: bool) -> None:
-        if lease := self.leases.live.get(status.task_id):
+        if lane_task := self.lane_tasks.live.get(status.task_id):
             if ended:
-                self.workers.vacate(lease.worker, status)
-                self.leases.on_ended(lease, status)
+                self.workers.vacate(lane_task.worker, status)
+                self.lane_tasks.on_ended(lane_task, status)
             elif status.state is TaskState.RUNNING:
                 self.anything_ran = True
-                self.leases.on_running(lease, status)
+                self.lane_tasks.on_running(lane_task, status)
         elif call := self.launched.get(status.task_id):
             call.begun = call.begun or status.state is TaskState.RUNNING
             if ended and call.worker is not None:
@@ -720,8 +724,8 @@ class CallableFramework(Framework):
     def on_file(self, file: FileData) -> None:
         if file.operation_id.startswith(LOST_CALL_TIMER):
             self._on_begun(file)
-        elif file.operation_id in self.leases.ended:
-            self.leases.on_file(file)
+        elif file.operation_id in self.lane_tasks.ended:
+            self.lane_tasks.on_file(file)
             self._advance()
         else:
             self.reads.on_file(file)
@@ -730,7 +734,7 @@ class CallableFramework(Framework):
     # -- time -------------------------------------------------------------------------------------------------------
 
     def on_timer(self, name: str) -> None:
-        if name == "refusal" and not self.anything_ran and self.waiting and not (self.launched or self.leases.live):
+        if name == "refusal" and not self.anything_ran and self.waiting and not (self.launched or self.lane_tasks.live):
             text = "; ".join(f"agent {agent}: {said}" for agent, said in self.refused.items())
             while self.waiting:
                 self.settle(self.waiting.popitem(last=False)[0], (), text)
@@ -747,7 +751,7 @@ class CallableFramework(Framework):
         elif name == TICK:
             self.ticking = False
             self.workers.on_tick(self.reads.busy())
-            self.leases.on_tick()
+            self.lane_tasks.on_tick()
             self._advance()
         elif name == WAITS:
             self._ask_about_memory()
@@ -771,5 +775,5 @@ class CallableFramework(Framework):
         self._declare_demand()
 
     def _declare_demand(self) -> None:
-        free_slots = self.max_workers - len(self.launched) - self.leases.count()
+        free_slots = self.max_workers - len(self.launched) - self.lane_tasks.count()
         self.waits.declare_demand(max(1, min(len(self.waiting), free_slots)))

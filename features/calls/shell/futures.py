@@ -1,6 +1,6 @@
 """Tracks the unfinished calls of a `ClusterExecutor`, shared by the submitting threads and the scheduler thread.
 
-The **local channel** is a Unix socket to the process of a lent lease (state.py). A call on it wakes one process and one
+The **local channel** is a Unix socket to a lent lane task's process (state.py). A call on it wakes one process and one
 thread; on the lane it wakes nine threads. It needs no journal. If the process closes its end before it has read the
 call, Linux reports ECONNRESET, and otherwise the end of the stream (unix(7)).
 """
@@ -62,12 +62,12 @@ def result_file(address: LaneAddress, name: str, flags: int) -> Iterator[int]:
 
 class LocalChannel:
     """The `Borrower` of a real submitter. `settle` completes a call. `post` reaches the scheduler, at most once for
-    each loan, and must not fail: the lease would stay lent."""
+    each loan, and must not fail: the lane task would stay lent."""
 
     def __init__(self, post: Callable[[Returned], None], settle: Callable[[int, Sequence[bytes], str], None]) -> None:
         self.calls = 0
         self.task_id = ""
-        """The lease that was lent last."""
+        """The lane task that was lent last."""
         self.threads: list[threading.Thread] = []
         """The threads that read results, one for each connection. They run done-callbacks."""
         self._post = post
@@ -137,7 +137,7 @@ class LocalChannel:
     # -- in a submitting thread -------------------------------------------------------------------------------------
 
     def send(self, number: int, content: CallContent) -> str:
-        """Send a call to the lent lease, and return its task id. Returns "" if the scheduler must take the call."""
+        """Send a call to the lent lane task, and return its task id. Returns "" if the scheduler must take the call."""
         if content.size_bytes > MAX_LOCAL_CALL_BYTES or self._lock.locked():  # locked: perhaps under a signal handler
             return ""
         message = framed(_encode((number, content.shared, content.arguments)))
@@ -180,7 +180,7 @@ class LocalChannel:
         connection.close()
 
     def _handle_result(self, connection: socket.socket, result: bytes) -> Call | None:
-        """Return the call that `result` settles, if any. Gives the lease back if the scheduler needs to know."""
+        """Return the call that `result` settles, if any. Gives the lane task back if the scheduler needs to know."""
         with self._lock:
             if connection is not self._socket:
                 return None

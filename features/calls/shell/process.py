@@ -111,8 +111,8 @@ def serve(connection: Connection) -> None:
     own_pid = os.getpid()
     for task_id, data in _calls(connection):
         os.pwrite(begun, begun_line(task_id), setup.slot * wire.BEGUN_LINE_BYTES)
-        if _CALLS.decode(data).lease:
-            _serve_lease(task_id, setup, local, *(_descriptor(connection) for _ in range(3)))
+        if _CALLS.decode(data).is_lane_task:
+            _serve_lane_task(task_id, setup, local, *(_descriptor(connection) for _ in range(3)))
             result = wire.RELEASED
             line = ""
         else:
@@ -143,8 +143,8 @@ def _descriptor(connection: Connection) -> int:
     return number
 
 
-def _serve_lease(task_id: str, setup: Setup, local: _LocalServer, *descriptors: int) -> None:
-    """Run a lease's calls until the worker ends it. `LeaseRunner` in worker.py describes the descriptors."""
+def _serve_lane_task(task_id: str, setup: Setup, local: _LocalServer, *descriptors: int) -> None:
+    """Run a lane task's calls until the worker ends it. `LaneTaskRunner` in worker.py describes the descriptors."""
     results = f"{setup.sandbox}/{wire.RESULTS}/"
     own_pid = os.getpid()
     call = CallData()
@@ -183,7 +183,7 @@ def _permitted_calls(channel: int, permits: BinaryIO, journal: BinaryIO, local: 
 
 
 class _LocalServer:
-    """The process's end of the local channel (futures.py): for each lease, a socket in the directory `results`,
+    """The process's end of the local channel (futures.py): for each lane task, a socket in the directory `results`,
     which only this user and root can open."""
 
     def __init__(self, results: str, settings: WorkerSettings) -> None:
@@ -196,7 +196,7 @@ class _LocalServer:
         self._connection: socket.socket | None = None
 
     def listen(self, name: str) -> None:
-        """Make the socket `name` for a new lease. If that fails, the submitter uses the lane."""
+        """Make the socket `name` for a new lane task. If that fails, the submitter uses the lane."""
         self._name = name
         self._poll = select.poll()
         with contextlib.suppress(OSError), contextlib.ExitStack() as opened, contextlib.ExitStack() as on_error:

@@ -41,12 +41,12 @@ class Worker(msgspec.Struct, eq=False):
     agent_id: AgentId
     info: ExecutorInfo
     address: LaneAddress | None = None
-    failed_leases: int = 0
+    failed_lane_tasks: int = 0
     idle_ticks: int = 0
-    #: The large values that it has fetched last, and those that a lease could not fetch.
+    #: The large values that it has fetched last, and those that a lane task could not fetch.
     parts: frozenset[Part] = frozenset()
     refused_parts: frozenset[Part] = frozenset()
-    #: Task ids of the calls and leases it has now.
+    #: Task ids of the calls and lane tasks it has now.
     busy: dict[str, None] = {}
 
 
@@ -106,8 +106,8 @@ def why_lost(status: Status) -> str:
     return f"the worker was lost on agent {status.agent_id} ({status.state.lower()}): {why}"
 
 
-# -- the loan of an idle lease on the submitter's own host -------------------------------------------------------------
-# A thread that submits a call while no other is unfinished sends it straight to the lent lease's process, over the
+# -- the loan of an idle lane task on the submitter's own host --------------------------------------------------------
+# A thread that submits a call while no other is unfinished sends it straight to the lent lane task's process, over the
 # local channel (futures.py). The scheduler hears of that call only if it does not end with a short result.
 
 UNREAD = b"U"
@@ -115,7 +115,7 @@ UNREAD = b"U"
 
 
 class Returned(NamedTuple):
-    """Posted: the borrower has given the lease back. Its `call`, if any, is not settled yet, and has the `result`
+    """Posted: the borrower has given the lane task back. Its `call`, if any, is not settled yet, and has the `result`
     UNREAD, ENDED or a FILE."""
 
     call: Call | None = None
@@ -123,13 +123,13 @@ class Returned(NamedTuple):
 
 
 class Borrower(Protocol):
-    """Runs calls on at most one lease at a time."""
+    """Runs calls on at most one lane task at a time."""
 
     calls: int
     """How many calls it has sent so far."""
 
     def holds(self, number: int) -> bool:
-        """Whether this call was sent to the lent lease, and has no answer yet."""
+        """Whether this call was sent to the lent lane task, and has no answer yet."""
         ...
 
     def is_near(self, address: LaneAddress) -> bool:
@@ -137,10 +137,10 @@ class Borrower(Protocol):
         ...
 
     def lend(self, task_id: str, address: LaneAddress, modules_name: str) -> bool:
-        """Take a lease for calls with these modules. Returns False if its process cannot be reached."""
+        """Take a lane task for calls with these modules. Returns False if its process cannot be reached."""
         ...
 
     def recall(self, has_ended: bool) -> bool:
-        """Send no more calls. Returns True if the lease is back; otherwise `Returned` is or will be posted, once.
-        If the lease `has_ended`, its process's answer is no longer waited for."""
+        """Send no more calls. Returns True if the lane task is back; otherwise `Returned` is or will be posted, once.
+        If the lane task `has_ended`, its process's answer is no longer waited for."""
         ...

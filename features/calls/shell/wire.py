@@ -12,7 +12,7 @@ HEADER_BYTES = 4
 
 
 def framed(message: bytes) -> bytes:
-    """Return the bytes to write for `message` on a lease's stream socket: its length, then itself."""
+    """Return the bytes to write for `message` on a lane task's stream socket: its length, then itself."""
     return len(message).to_bytes(HEADER_BYTES) + message
 
 
@@ -53,14 +53,14 @@ PRINTED = b"O"
 NO_CWD = b"~"
 """The message of a worker that cannot enter the submitter's working directory; a text for the user follows."""
 RELEASED = b"L"
-"""The result of a lease's task whose process lives on."""
+"""The result of a lane task whose process lives on."""
 
 BEGUN = "begun"
 """The file in a worker's sandbox that names, in a line for each slot, the call that began last. The last line is
 the boot id of the host."""
 BEGUN_LINE_BYTES = 64
 RESULTS = "results"
-"""Directory of large results and of the leases' journals and sockets in the sandbox."""
+"""Directory of large results and of the lane tasks' journals and sockets in the sandbox."""
 SCRIPT_MARK = "__mesos_actor_script__"
 """A key in the pickled globals of the functions of the submitter's script."""
 VALUES = ".values"
@@ -117,11 +117,11 @@ class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
 
     pickled: bytes = b""
     manifest: Manifest | None = None
-    """Replaces `pickled` in a call with large values or handles. In a lease, names the parts that its calls may use."""
+    """Replaces `pickled` in a call with large values or handles. In a lane task, names the parts for its calls."""
     arguments: bytes = b""
     """Pickled positional and keyword arguments that replace those of the call."""
-    lease: bool = False
-    """The task is a lease: its calls arrive over the lane."""
+    is_lane_task: bool = msgspec.field(default=False, name="lease")
+    """Its calls arrive over the lane. Workers that outlive an upgrade know the field by its encoded name."""
     size_bytes: int = 0
     modules: str = ""
     """Only a submitter of 0.4.0 sets these two, for a large call and for its own modules. Such a call is refused."""
@@ -148,10 +148,10 @@ def begun_line(task_id: str) -> bytes:
 
 
 def result_name(task_id: str, number: int) -> str:
-    """Return the file name for a large result of the call `number` of a lease."""
+    """Return the file name for a large result of the call `number` of a lane task."""
     return f"{task_id}.{number}"
 
 
 def channel_name(task_id: str) -> str:
-    """Return the file name of a lease's local channel. It also stands for the lease in the names of large results."""
+    """Return the file name of a lane task's local channel. It also stands for the task in large results' names."""
     return f"{task_id}.local"

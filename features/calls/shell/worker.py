@@ -53,12 +53,12 @@ _ANSWERS = msgspec.msgpack.Decoder(Answer)
 _REQUESTS = msgspec.msgpack.Decoder(Request)
 
 
-class LeaseRunner:
-    """The `Runner` of a lease (lane.py). Raises OSError if the file `journal` cannot be created.
+class LaneTaskRunner:
+    """The `Runner` of a lane task (lane.py). Raises OSError if the file `journal` cannot be created.
 
     The process gets `descriptors`: a channel for batches, on which it sends a byte whenever it is idle; a pipe from
     which it takes one permit for each call of a batch but the first; and the journal. Either the process or `revoke`
-    reads a permit, never both. An empty batch ends the lease.
+    reads a permit, never both. An empty batch ends the lane task.
     """
 
     def __init__(self, journal: Path, send: Callable[[Reply], None], on_ready: Callable[[], None]) -> None:
@@ -135,7 +135,7 @@ class LaneServer:
     """Listens on `host` for the client of `settings`. `address` says where, or why listening failed."""
 
     def __init__(self, sandbox: Path, host: str, settings: WorkerSettings) -> None:
-        self.leases: dict[str, LeaseRunner] = {}
+        self.lane_tasks: dict[str, LaneTaskRunner] = {}
         self._results = sandbox / wire.RESULTS
         self._listener: LaneListener | None = None
         self._has_heard = False
@@ -155,25 +155,25 @@ class LaneServer:
             self.address = msgspec.structs.replace(self.address, endpoint=self._listener.endpoint_at(host))
 
     def open(self, task_id: str, on_ready: Callable[[], None]) -> tuple[int, ...]:
-        """Prepare a lease, and return the descriptors for its process. Raises OSError."""
+        """Prepare a lane task, and return the descriptors for its process. Raises OSError."""
         self._has_heard = True
-        runner = self.leases[task_id] = LeaseRunner(self._results / Path(task_id).name, self._send, on_ready)
+        runner = self.lane_tasks[task_id] = LaneTaskRunner(self._results / Path(task_id).name, self._send, on_ready)
         return runner.descriptors
 
     def answer(self, frame: bytes) -> Reply | None:
         """Handle a request, and return its immediate reply if it has one. Raises msgspec.DecodeError."""
         request = _REQUESTS.decode(frame)
         self._has_heard = True
-        runner = self.leases.get(request.task_id)
+        runner = self.lane_tasks.get(request.task_id)
         return Reply() if runner is None else runner.receiver.on_request(request)
 
     def drain(self, task_id: str) -> None:
-        """Return a lease's waiting calls to the client, and end the lease after its running call."""
-        self._send(self.leases[task_id].receiver.drain())
+        """Return a lane task's waiting calls to the client, and end the lane task after its running call."""
+        self._send(self.lane_tasks[task_id].receiver.drain())
 
     def drain_if_silent(self) -> None:
-        """Drain all leases if the client has sent nothing since the last call. Their journals keep the results."""
-        for task_id in () if self._has_heard else self.leases:
+        """Drain all lane tasks if the client has sent nothing since the last call. Their journals keep the results."""
+        for task_id in () if self._has_heard else self.lane_tasks:
             self.drain(task_id)
         self._has_heard = False
 
@@ -196,7 +196,7 @@ MAX_MESSAGE_CHARS = 500
 KILL = "kill/"
 """Prefix of the timer that kills a call after its grace period; the task id follows."""
 TERMINATE = "terminate/"
-"""Prefix of the timer that sends SIGTERM to a lease's process; the task id follows."""
+"""Prefix of the timer that sends SIGTERM to a lane task's process; the task id follows."""
 MIN_TIMER_S = 0.001
 FETCH = "fetch/"
 """The timer of the inbox."""
@@ -205,9 +205,9 @@ OUTPUT_S = 0.25
 """The timer, and its interval, with which a busy worker looks whether a call has printed."""
 SILENCE = "silence/"
 SILENCE_S = 10.0
-"""The timer, and its interval, with which a worker frees the resources of an absent client's leases."""
+"""The timer, and its interval, with which a worker frees the resources of an absent client's lane tasks."""
 DRAIN_S = 0.25
-"""How long the running call of a killed lease may go on before SIGTERM, so that short calls are not lost."""
+"""How long the running call of a killed lane task may go on before SIGTERM, so that short calls are not lost."""
 NOT_BEGUN = "the call was ended before it began"
 MAX_FALSE_STARTS = 3
 """A call fails after this many processes have exited before starting it."""
@@ -222,8 +222,8 @@ class CallOutcome(NamedTuple):
     statistics: Statistics | None = None
 
 
-class LeaseReady(NamedTuple):
-    """Posted when a lease's process waits for its first batch."""
+class LaneTaskReady(NamedTuple):
+    """Posted when a lane task's process waits for its first batch."""
 
     task_id: TaskId
 
@@ -270,7 +270,7 @@ class CallProcess:
 
     def run(self, task_id: TaskId, data: bytes, descriptors: Sequence[int] = ()) -> CallOutcome | None:
         """Run a call and return its outcome, or None if the process exited before starting it (see `ending`).
-        A lease is run like one call, and needs its `descriptors`."""
+        A lane task is run like one call, and needs its `descriptors`."""
         self._send(task_id.encode())
         self._send(data)
         with contextlib.suppress(EOFError, OSError):
@@ -402,7 +402,7 @@ class CallableExecutor(Executor):
             return
 
         call = msgspec.msgpack.decode(task.data, type=CallData)
-        if not call.lease:
+        if not call.is_lane_task:
             self.set_timer(task.task_id, TELL_RUNNING_AFTER_S)
         self._fetch(task.task_id, call.manifest or Manifest())
         self.set_timer(OUTPUT, OUTPUT_S)
@@ -442,12 +442,12 @@ class CallableExecutor(Executor):
     def _start_task(self, task_id: TaskId) -> None:
         data = self.tasks[task_id].data
         descriptors: Sequence[int] = ()
-        if self.lane is not None and msgspec.msgpack.decode(data, type=CallData).lease:
+        if self.lane is not None and msgspec.msgpack.decode(data, type=CallData).is_lane_task:
             try:
-                descriptors = self.lane.open(task_id, partial(self.post, LeaseReady(task_id)))
+                descriptors = self.lane.open(task_id, partial(self.post, LaneTaskReady(task_id)))
                 self.set_timer(SILENCE, SILENCE_S)
             except OSError as failure:
-                self.on_posted(CallOutcome(task_id, b"", f"the lease cannot be opened: {failure}"))
+                self.on_posted(CallOutcome(task_id, b"", f"the lane task cannot be opened: {failure}"))
                 return
         if self.slots < self.settings.slots:
             threading.Thread(target=self._work, args=(self.slots,), name=f"slot-{self.slots}", daemon=True).start()
@@ -461,7 +461,7 @@ class CallableExecutor(Executor):
             self._signal(TaskId(name.removeprefix(KILL)), signal.SIGKILL)
         elif name.startswith(TERMINATE):
             self._signal(TaskId(name.removeprefix(TERMINATE)), signal.SIGTERM)
-        elif name == SILENCE and self.lane is not None and self.lane.leases:
+        elif name == SILENCE and self.lane is not None and self.lane.lane_tasks:
             self.lane.drain_if_silent()
             self.set_timer(SILENCE, SILENCE_S)
         elif name == OUTPUT:
@@ -470,19 +470,19 @@ class CallableExecutor(Executor):
             self.update(name, TaskState.RUNNING)
 
     def on_posted(self, value: Any) -> None:
-        if isinstance(value, LeaseReady):
+        if isinstance(value, LaneTaskReady):
             if value.task_id in self.tasks:
                 self.update(value.task_id, TaskState.RUNNING)
             return
         task_id, result, line, statistics = value
         self.inbox.release(task_id, self.now_s)
         self._report_output()
-        if self.lane is not None and task_id in self.lane.leases:
-            self.lane.leases.pop(task_id).close()
+        if self.lane is not None and task_id in self.lane.lane_tasks:
+            self.lane.lane_tasks.pop(task_id).close()
             self.cancel_timer(TERMINATE + task_id)
             if task_id in self.killed and not line:
                 result = b""
-                line = "the lease was killed between two calls"
+                line = "the lane task was killed between two calls"
         self.cancel_timer(task_id)
         self.cancel_timer(KILL + task_id)
         if task_id in self.tasks:
@@ -511,7 +511,7 @@ class CallableExecutor(Executor):
     def _end(self, task_id: TaskId, grace_s: float) -> None:
         with self.lock:
             self.unwanted.add(task_id)
-        if self.lane is not None and task_id in self.lane.leases:
+        if self.lane is not None and task_id in self.lane.lane_tasks:
             self.lane.drain(task_id)
             self.set_timer(TERMINATE + task_id, min(DRAIN_S, grace_s / 2))
         else:

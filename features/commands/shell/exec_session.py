@@ -42,7 +42,7 @@ T = TypeVar("T")
 Request = StartExec | AttachContainer | ReadExec | WriteExec | ControlExec
 
 REPEAT_S = 5.0
-"""Interval of keep-alives, and of repeats of an unanswered request. The agent's lease is six times as long."""
+"""Interval of keep-alives, and of repeats of an unanswered request. The agent waits six times as long."""
 RECONNECT_S = 0.2
 BULK_BYTES = 2 << 10
 """After a piece of output of this size, more is expected, and is asked for ahead."""

@@ -34,7 +34,7 @@ LOOK_S = 1.0
 """How often the leader is asked about the task."""
 ACCEPT_AGAIN_S = 0.05
 CLOSE_S = 1.0
-"""How long to wait for the agent to confirm the end. Otherwise the session's lease ends it."""
+"""How long to wait for the agent to confirm the end. Otherwise the session times out."""
 
 
 class Tunnel:

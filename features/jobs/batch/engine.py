@@ -30,7 +30,7 @@ from ....protocol.task_state import Reason, TaskState, is_terminal, must_be_kill
 from ..placement import HostPorts
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
-from .group import Group
+from .group import BatchGroup
 from .pending import PendingQueue
 from .records import Instance
 from .state import MAX_UNCONFIRMED, BatchState
@@ -165,7 +165,7 @@ class Engine(Framework):
             self._asked_window = 0
             self._declared = None
 
-    def _launch_gang(self, group: Group, offers: Sequence[Offer]) -> None:
+    def _launch_gang(self, group: BatchGroup, offers: Sequence[Offer]) -> None:
         shares = self.state.gang_shares(offers)
         if not shares:
             for offer in offers:
@@ -300,7 +300,7 @@ class Engine(Framework):
             self._give_up_away(group, index)
             self._proceed()
 
-    def _give_up_away(self, group: Group, index: int) -> None:
+    def _give_up_away(self, group: BatchGroup, index: int) -> None:
         self.state.give_up_away(group, index)
         self._persist_changes()
         self._declared = None

@@ -33,7 +33,7 @@ TRIAL_INSTANCES = 10
 """A group without `max_failures` is given up if so many of its first instances all fail."""
 
 
-class Group:
+class BatchGroup:
     """The runtime state of one group of a checked spec. What only launches need is made on first use, because most
     groups of a large graph wait."""
 
@@ -47,8 +47,8 @@ class Group:
         #: How many of its other dependencies have not ended.
         self.open_dependencies = len(dependencies) - len(self.same_index)
         #: The groups that wait for its end, and those that wait for its instances one by one.
-        self.dependents: list[Group] = []
-        self.followers: list[Group] = []
+        self.dependents: list[BatchGroup] = []
+        self.followers: list[BatchGroup] = []
         #: Whether an instance that runs again goes before those that have not run.
         self.retries_go_first = False
         #: Whether it may run. Only then are there indexes in `ready`.
@@ -147,7 +147,7 @@ class Group:
         ports = (spec.picked_ports, spec.fixed_ports())
         return (self.resources, self.constraints, spec.placement, ports, self.limit_ms, self.sizer is None)
 
-    def next_in_chain(self) -> Group | None:
+    def next_in_chain(self) -> BatchGroup | None:
         """The group that may be queued behind this one before its end: its only dependent, which waits for nothing else
         and can run in its place. Other dependents would have to wait for the queue's delayed updates."""
         if len(self.dependents) != 1 or self.followers:

@@ -31,7 +31,7 @@ from ....protocol.task_state import CANCELLED, state_of_outcome
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec
 from .attempts import AttemptEnd, InstanceRecord, after_end
-from .group import TRIAL_INSTANCES, Group
+from .group import TRIAL_INSTANCES, BatchGroup
 from .observer import Observer
 from .pending import PendingQueues
 from .records import END, Instance, Records, read_leftovers
@@ -66,7 +66,7 @@ class BatchOrder:
         named = {group.name: group for group in spec.task}
         dependencies = spec.dependencies()
         self._ranked = {
-            rank: Group(named[name], dependencies[name], rank) for rank, name in enumerate(self.instances.names)
+            rank: BatchGroup(named[name], dependencies[name], rank) for rank, name in enumerate(self.instances.names)
         }
         #: In dependency order.
         self.groups = {group.spec.name: group for group in self._ranked.values()}
@@ -113,7 +113,7 @@ class BatchOrder:
 
     # -- groups -----------------------------------------------------------------------------------------------------
 
-    def add_group(self, group: Group) -> None:
+    def add_group(self, group: BatchGroup) -> None:
         """Queue a group in an open batch. It has no dependencies, and its `max_failures` lets all instances fail."""
         assert self.is_open and not group.dependencies and group.spec.max_failures == group.spec.instances
         group.rank = self.opened
@@ -122,7 +122,7 @@ class BatchOrder:
         self.instances.add_group(group.spec.name, group.spec.instances)
         self._open(group)
 
-    def _remove_group(self, group: Group) -> None:
+    def _remove_group(self, group: BatchGroup) -> None:
         del self._ranked[group.rank]
         del self.groups[group.spec.name]
         self.instances.remove_group(group.spec.name)
@@ -138,7 +138,7 @@ class BatchOrder:
         if is_complete and not self.outcome and not self.is_open:
             self.outcome = self._final_outcome()
 
-    def _settle_group(self, group: Group) -> None:
+    def _settle_group(self, group: BatchGroup) -> None:
         if group.result:
             return
 
@@ -180,7 +180,7 @@ class BatchOrder:
             parts.append(min(self.stop_reasons.values()))  # the same one after a restart
         return "; ".join(parts)
 
-    def _open(self, group: Group) -> None:
+    def _open(self, group: BatchGroup) -> None:
         """Mark the instances ready that await a retry, and the unlaunched ones; with `same-index`, only those that wait
         for no other instance."""
         group.opened = True
@@ -203,7 +203,7 @@ class BatchOrder:
             group.ready.extend(filterfalse(group.leftovers.__contains__, unlaunched))
         self.pending.update(group)
 
-    def _close(self, group: Group, result: str) -> None:
+    def _close(self, group: BatchGroup, result: str) -> None:
         """End the group. Dependencies on its instances that never ran can no longer be met."""
         group.result = result
         group.forget("ready", "command", "placement")
@@ -223,7 +223,7 @@ class BatchOrder:
                 for index in indexes:
                     self._notify_followers(group, index)
 
-    def has_too_many_failures(self, group: Group) -> bool:
+    def has_too_many_failures(self, group: BatchGroup) -> bool:
         """Whether the group must be given up, by the rules at the top of this module."""
         if group.spec.max_failures is not None:
             return group.failed > group.spec.max_failures
@@ -235,7 +235,7 @@ class BatchOrder:
         first = (self.instances.get((group.spec.name, index)) for index in group.chosen[:TRIAL_INSTANCES])
         return all(record is not None and record.state == "failed" for record in first)
 
-    def _record_stop(self, group: Group) -> None:
+    def _record_stop(self, group: BatchGroup) -> None:
         name = group.spec.name
         if group.spec.max_failures is None:
             reason = f"{name} was stopped because its first {TRIAL_INSTANCES} all failed (to go on, set --max-failures)"
@@ -244,7 +244,7 @@ class BatchOrder:
         self.stop_reasons[name] = reason
         self.changed[f"{STOPPED}/{name}"] = reason.encode()
 
-    def give_up(self, failed: Group) -> None:
+    def give_up(self, failed: BatchGroup) -> None:
         """Stop this group, which has too many failures. The first that exceeds a `max_failures` aborts the batch."""
         stopped = {failed.spec.name: failed}
         if failed.spec.max_failures is not None and not self._is_aborted:
@@ -257,7 +257,7 @@ class BatchOrder:
             heappush(self.unsettled, group.rank)
         self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name in stopped]
 
-    def _groups_stopped_by_abort(self) -> dict[str, Group]:
+    def _groups_stopped_by_abort(self) -> dict[str, BatchGroup]:
         """All but those that wait for a failure or for any end, and their dependents."""
         continuing: set[str] = set()
         for name, group in self.groups.items():
@@ -271,7 +271,7 @@ class BatchOrder:
         for group in self.groups.values():
             self._clear_ready(group)
 
-    def _clear_ready(self, group: Group) -> None:
+    def _clear_ready(self, group: BatchGroup) -> None:
         if group.opened and not group.result:
             group.ready.clear()
             self.pending.update(group)
@@ -306,7 +306,7 @@ class BatchOrder:
                 if self.instances.get((leftover.group, first)) is None:
                     self._end_range(group, range(first, last + 1), record)
 
-    def _end_range(self, group: Group, indexes: range, record: InstanceRecord) -> None:
+    def _end_range(self, group: BatchGroup, indexes: range, record: InstanceRecord) -> None:
         self.instances.put((group.spec.name, indexes[0]), record, len(indexes))
         self._count_ended(group, record.state, len(indexes))
         if group.followers:
@@ -339,7 +339,7 @@ class BatchOrder:
 
     # -- `same-index` dependencies ----------------------------------------------------------------------------------
 
-    def _notify_followers(self, group: Group, index: int) -> None:
+    def _notify_followers(self, group: BatchGroup, index: int) -> None:
         """Update the dependents of an instance that has ended or will never run. Iterative: chains may be long."""
         ended = [group]
         while ended:
@@ -347,7 +347,7 @@ class BatchOrder:
                 if follower.opened and self._resolve_same_index(follower, index):
                     ended.append(follower)
 
-    def _resolve_same_index(self, group: Group, index: int) -> bool:
+    def _resolve_same_index(self, group: BatchGroup, index: int) -> bool:
         """Mark an instance ready once its `same-index` dependencies are done. Returns True if one of them never will
         be, so that this instance cannot run either."""
         instance = (group.spec.name, index)
@@ -379,13 +379,13 @@ class BatchOrder:
 
     # -- instances --------------------------------------------------------------------------------------------------
 
-    def is_replaceable(self, group: Group, index: int) -> bool:
+    def is_replaceable(self, group: BatchGroup, index: int) -> bool:
         """Whether the instance would run again if its present attempt were lost with its host."""
         instance = (group.spec.name, index)
         record = after_end(self.instances[instance], AttemptEnd.HOST_LOST, group.spec)
         return record.awaits_retry and self.observer.may_replace(instance)
 
-    def _make_ready(self, group: Group, index: int) -> None:
+    def _make_ready(self, group: BatchGroup, index: int) -> None:
         if group.retries_go_first:
             group.ready.appendleft(index)
         else:
@@ -405,7 +405,7 @@ class BatchOrder:
         if self.unsettled:
             self.settle()
 
-    def _cancel_instance(self, group: Group, index: int) -> None:
+    def _cancel_instance(self, group: BatchGroup, index: int) -> None:
         instance = (group.spec.name, index)
         record = self.instances.get(instance) or InstanceRecord("launched", attempt=0, failures=0)
         if record.state in OVER or record.state == "cancelling" or index in group.leftovers:
@@ -447,7 +447,7 @@ class BatchOrder:
             self._notify_followers(group, index)
         self.observer.instance_ended(instance, record, why)
 
-    def _count_ended(self, group: Group, state: str, count: int = 1) -> None:
+    def _count_ended(self, group: BatchGroup, state: str, count: int = 1) -> None:
         self.ended[state] += count
         if state == "failed":
             group.failed += count
@@ -460,7 +460,7 @@ class BatchOrder:
         if not group.remaining:
             heappush(self.unsettled, group.rank)
 
-    def undone_indexes(self, group: Group) -> set[int]:
+    def undone_indexes(self, group: BatchGroup) -> set[int]:
         """The group's instances that have not finished; none if the group waited for a failure that did not occur."""
         if group.result == SKIPPED:
             return set()
@@ -491,7 +491,7 @@ class BatchOrder:
         return chain(changed.items(), self.instances.take_changes())
 
 
-def _result_of(group: Group) -> str:
+def _result_of(group: BatchGroup) -> str:
     if group.remaining or group.failed or group.skipped:
         return FAILED
     if group.cancelled:

@@ -8,7 +8,7 @@ from collections.abc import Hashable
 from itertools import islice
 from operator import attrgetter
 
-from .group import Group
+from .group import BatchGroup
 from .queue_sizer import QueueSizer
 
 _RANK = attrgetter("rank")
@@ -21,12 +21,12 @@ class PendingQueue:
     def __init__(self, key: Hashable) -> None:
         self.key = key
         #: In dependency order.
-        self.groups: list[Group] = []
+        self.groups: list[BatchGroup] = []
         #: How many of their instances could be launched now.
         self.count = 0
 
     @property
-    def head(self) -> Group:
+    def head(self) -> BatchGroup:
         return self.groups[0]
 
 
@@ -39,9 +39,9 @@ class PendingQueues:
         self._max_served = max_served
         self._queues: OrderedDict[Hashable, PendingQueue] = OrderedDict()
         #: The gangs and the groups that need whole hosts, in dependency order.
-        self._alone: list[Group] = []
+        self._alone: list[BatchGroup] = []
         #: Each waiting group -> its queue, and its part of that queue's count.
-        self._counted: dict[Group, tuple[PendingQueue, int]] = {}
+        self._counted: dict[BatchGroup, tuple[PendingQueue, int]] = {}
         #: What the groups of a shared queue have learned about the time of their tasks. It outlasts the queue.
         self._sizers: dict[Hashable, QueueSizer] = {}
 
@@ -60,7 +60,7 @@ class PendingQueues:
         oldest = islice(self._queues.values(), self._max_served)
         return tuple(sorted(oldest, key=lambda queue: queue.head.rank))
 
-    def update(self, group: Group) -> None:
+    def update(self, group: BatchGroup) -> None:
         """Call this when the group's `launchable` may have changed."""
         count = group.launchable()
         queue, counted = self._counted.get(group, (None, 0))
@@ -74,7 +74,7 @@ class PendingQueues:
         if not count:
             self._dequeue(group, queue)
 
-    def _enqueue(self, group: Group) -> PendingQueue:
+    def _enqueue(self, group: BatchGroup) -> PendingQueue:
         spec = group.spec
         key: Hashable = group
         if spec.gang or spec.exclusive:
@@ -88,7 +88,7 @@ class PendingQueues:
         insort(queue.groups, group, key=_RANK)
         return queue
 
-    def _dequeue(self, group: Group, queue: PendingQueue) -> None:
+    def _dequeue(self, group: BatchGroup, queue: PendingQueue) -> None:
         del self._counted[group]
         _remove_sorted(queue.groups, group)
         if not queue.groups:
@@ -97,5 +97,5 @@ class PendingQueues:
             _remove_sorted(self._alone, group)
 
 
-def _remove_sorted(groups: list[Group], group: Group) -> None:
+def _remove_sorted(groups: list[BatchGroup], group: BatchGroup) -> None:
     del groups[bisect_left(groups, group.rank, key=_RANK)]

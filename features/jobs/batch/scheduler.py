@@ -26,7 +26,7 @@ from ..summary import is_over
 from . import mounts
 from .attempts import AttemptEnd
 from .engine import Engine
-from .group import Group
+from .group import BatchGroup
 from .order import UNSEEN
 from .records import CHANGES
 from .state import NewerAttempt
@@ -126,7 +126,7 @@ class Batch(Engine):
             if group.spec.gang:
                 self._resume_gang(group, list(task_ids))
 
-    def _resume_gang(self, group: Group, task_ids: list[TaskId]) -> None:
+    def _resume_gang(self, group: BatchGroup, task_ids: list[TaskId]) -> None:
         if all(end is AttemptEnd.FINISHED for end in group.rank_ends.values()):
             self.watch_gang(task_ids, group.start_timeout_s)
         else:

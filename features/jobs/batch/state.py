@@ -50,7 +50,7 @@ from .attempts import (
     with_refusal,
     with_time_run,
 )
-from .group import TRIAL_INSTANCES, Group
+from .group import TRIAL_INSTANCES, BatchGroup
 from .order import FAILURE, OVER, STOPPED, BatchOrder
 from .output_names import output_files, result_pattern
 from .pending import PendingQueue
@@ -86,7 +86,7 @@ class GroupProgress(NamedTuple):
 class NewerAttempt(NamedTuple):
     """An attempt that was launched after the backup from which the log has come."""
 
-    group: Group
+    group: BatchGroup
     indexes: Sequence[int]
     """Its instance, or all ranks of its gang."""
     number: int
@@ -142,7 +142,7 @@ class BatchState(BatchOrder):
         self._end_leftovers()
         self.settle()
 
-    def _mark_unselected_done(self, group: Group) -> None:
+    def _mark_unselected_done(self, group: BatchGroup) -> None:
         """Give one record to each gap between the indexes that the spec selects and the leftovers."""
         indexes = group.spec.all_indexes()
         gap_start = 0
@@ -174,7 +174,7 @@ class BatchState(BatchOrder):
             if group.spec.name in self.stop_reasons or self.has_too_many_failures(group):
                 self.give_up(group)
 
-    def _restore_range(self, group: Group, indexes: Sequence[int], record: InstanceRecord) -> None:
+    def _restore_range(self, group: BatchGroup, indexes: Sequence[int], record: InstanceRecord) -> None:
         if record.state in OVER:
             self._count_ended(group, record.state, len(indexes))
         elif record.end is not None:
@@ -293,7 +293,9 @@ class BatchState(BatchOrder):
             tasks += self._place_array(head, offer, tasks[-len(bundles) :], array_indexes)
         return True
 
-    def _place_next(self, group: Group, offer: Offer, bundle: Resources, tasks: list[Task], *, queued: bool) -> bool:
+    def _place_next(
+        self, group: BatchGroup, offer: Offer, bundle: Resources, tasks: list[Task], *, queued: bool
+    ) -> bool:
         """Add the group's first ready instance to `tasks`. Returns False if that could not be done."""
         index = group.ready[0]
         if index in group.away and not self._give_way(group, index):
@@ -341,7 +343,7 @@ class BatchState(BatchOrder):
             group.sizer = dependency.sizer
             self._mark_launched(group, index, task, record)
 
-    def _place_array(self, group: Group, offer: Offer, slots: list[Task], indexes: list[int]) -> list[Task]:
+    def _place_array(self, group: BatchGroup, offer: Offer, slots: list[Task], indexes: list[int]) -> list[Task]:
         """Queue these instances behind the tasks `slots`, of which the last is their template."""
         template = slots[-1]
         if self.spec.output_marker and template.command is not None:
@@ -361,21 +363,21 @@ class BatchState(BatchOrder):
             self._mark_launched(group, group.ready.popleft(), task, record)
         return tasks
 
-    def _array_files(self, group: Group, index: int) -> tuple[OutputFile, ...]:
+    def _array_files(self, group: BatchGroup, index: int) -> tuple[OutputFile, ...]:
         spec = group.spec
         values = spec.name_values(index, self.framework_id, group.task_id(index, attempt=0))
         return output_files(spec.stdout, spec.stderr, self.spec.output_marker, values, for_array=True)
 
-    def _mark_launched(self, group: Group, index: int, task: Task, record: InstanceRecord) -> None:
+    def _mark_launched(self, group: BatchGroup, index: int, task: Task, record: InstanceRecord) -> None:
         self.instances.put((group.spec.name, index), record)
         self._count_running(group, index, task.task_id, self.sites[record.agent_id])
 
-    def _count_running(self, group: Group, index: int, task_id: TaskId, site: Site) -> None:
+    def _count_running(self, group: BatchGroup, index: int, task_id: TaskId, site: Site) -> None:
         self.running[task_id] = (group.spec.name, index)
         group.placement.add(task_id, site)
         group.running += 1
 
-    def _array_indexes(self, group: Group, offer: Offer, bundles: Sequence[Resources]) -> list[int]:
+    def _array_indexes(self, group: BatchGroup, offer: Offer, bundles: Sequence[Resources]) -> list[int]:
         """The instances to queue as an array behind one on each bundle: first attempts that differ only in their index
         from the last of those."""
         spec = group.spec
@@ -410,7 +412,7 @@ class BatchState(BatchOrder):
             return InstanceRecord("launched", attempt=0, failures=0, agent_id=agent_id)
         return replace(previous, attempt=previous.attempt + 1, agent_id=agent_id, awaits_retry=False)
 
-    def _fail_oversized(self, group: Group, record: InstanceRecord, size_bytes: int) -> None:
+    def _fail_oversized(self, group: BatchGroup, record: InstanceRecord, size_bytes: int) -> None:
         instance = (group.spec.name, group.ready.popleft())
         self.pending.update(group)
 
@@ -419,7 +421,9 @@ class BatchState(BatchOrder):
         self._end_instance(instance, failed, why)
         self.settle()
 
-    def _make_task(self, group: Group, index: int, record: InstanceRecord, bundle: Resources, *, queued: bool) -> Task:
+    def _make_task(
+        self, group: BatchGroup, index: int, record: InstanceRecord, bundle: Resources, *, queued: bool
+    ) -> Task:
         spec = group.spec
         task_id = group.task_id(index, record.attempt)
         name = f"{self.spec.name}/{spec.name}{spec.which(index)}"
@@ -441,7 +445,7 @@ class BatchState(BatchOrder):
             results += (stream for file in files for stream in file.streams)
         return replace(task, command=replace(task.command, output_files=files, results=tuple(results)))
 
-    def tolerated_failures(self, group: Group, record: InstanceRecord) -> int:
+    def tolerated_failures(self, group: BatchGroup, record: InstanceRecord) -> int:
         """`Task.tolerated_failures` of an attempt: a queue stops once its own failures could stop the group."""
         if record.failures < group.spec.retries:
             return MAX_QUEUED_INDEXES
@@ -472,7 +476,7 @@ class BatchState(BatchOrder):
         self._apply_to_attempt(group, instance, status)
         return True
 
-    def _apply_to_attempt(self, group: Group, instance: Instance, status: Status) -> None:
+    def _apply_to_attempt(self, group: BatchGroup, instance: Instance, status: Status) -> None:
         # After a restart, only the reason says that the task was queued.
         was_queued = is_queue_drop(status.state, status.reason) or group.is_queued(status.task_id)
         if group.sizer is not None:
@@ -503,14 +507,14 @@ class BatchState(BatchOrder):
         else:
             self.conclude(instance, self._record_after(group, index, end), self.describe(status))
 
-    def _record_after(self, group: Group, index: int, end: AttemptEnd) -> InstanceRecord:
+    def _record_after(self, group: BatchGroup, index: int, end: AttemptEnd) -> InstanceRecord:
         instance = (group.spec.name, index)
         record = after_end(self.instances[instance], end, group.spec)
         if record.awaits_retry and not group.given_up and not self.observer.may_run_again(instance, end):
             return replace(record, state="failed", awaits_retry=False)
         return record
 
-    def _release(self, group: Group, status: Status, end: AttemptEnd) -> None:
+    def _release(self, group: BatchGroup, status: Status, end: AttemptEnd) -> None:
         task_id = status.task_id
         instance = self.running.pop(task_id)
         if status.state is TaskState.UNREACHABLE and end is not AttemptEnd.EVICTED:
@@ -531,7 +535,7 @@ class BatchState(BatchOrder):
         """Return how an attempt has ended, as `conclude` gets it."""
         return f"{status.state.lower()}: {status.message or status.reason}"
 
-    def _end_rank(self, group: Group, index: int, end: AttemptEnd, why: str) -> None:
+    def _end_rank(self, group: BatchGroup, index: int, end: AttemptEnd, why: str) -> None:
         # Only the first rank that ends in a way keeps its text, so the log tells which one that was.
         if end in group.rank_ends.values():
             why = ""
@@ -544,7 +548,7 @@ class BatchState(BatchOrder):
         if not group.running:
             self._end_gang(group)
 
-    def _end_gang(self, group: Group) -> None:
+    def _end_gang(self, group: BatchGroup) -> None:
         """Give all ranks the fate of the first that ended in the decisive way. If that fails, the rest are skipped."""
         name = group.spec.name
         end = end_of_gang(group.rank_ends.values())
@@ -633,7 +637,7 @@ class BatchState(BatchOrder):
         if group.opened:
             self.pending.update(group)
 
-    def _stop_waiting(self, group: Group, index: int) -> None:
+    def _stop_waiting(self, group: BatchGroup, index: int) -> None:
         # `ready` is sorted except for retries, and searching a large array once for each of its ends would take long.
         at = bisect_left(group.ready, index)
         if at < len(group.ready) and group.ready[at] == index:
@@ -653,7 +657,7 @@ class BatchState(BatchOrder):
 
     # -- attempts that are away ------------------------------------------------------------------------------------
 
-    def _may_await(self, group: Group, status: Status) -> bool:
+    def _may_await(self, group: BatchGroup, status: Status) -> bool:
         """Whether the batch still wants an attempt whose host is unreachable."""
         instance = self.running[status.task_id]
         _, index = instance
@@ -664,7 +668,7 @@ class BatchState(BatchOrder):
             return False
         return status.patience_ms > 0 or self.is_replaceable(group, index)
 
-    def _mark_away(self, group: Group, status: Status) -> None:
+    def _mark_away(self, group: BatchGroup, status: Status) -> None:
         instance = self.running[status.task_id]
         _, index = instance
         is_news = index not in group.away
@@ -707,13 +711,13 @@ class BatchState(BatchOrder):
             self.killed.add(task_id)
             self.take_back(task_id)
 
-    def is_waiting_costly(self, group: Group, index: int) -> bool:
+    def is_waiting_costly(self, group: BatchGroup, index: int) -> bool:
         """Whether the wait for an attempt that is away must have an end: nothing will replace the attempt, or the other
         ranks of its gang hold their room in vain."""
         has_idle_ranks = group.spec.gang and group.running > len(group.away)
         return has_idle_ranks or not self.is_replaceable(group, index)
 
-    def give_up_away(self, group: Group, index: int) -> None:
+    def give_up_away(self, group: BatchGroup, index: int) -> None:
         """Count an attempt that is away as lost; with a rank, its whole gang."""
         indexes = list(group.away) if group.spec.gang else [index]
         statuses = [group.away[index] for index in indexes]
@@ -725,7 +729,7 @@ class BatchState(BatchOrder):
         if group.spec.gang:
             self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name == group.spec.name]
 
-    def _give_way(self, group: Group, index: int) -> bool:
+    def _give_way(self, group: BatchGroup, index: int) -> bool:
         """Count an attempt that is away as lost, because the next one is about to be launched. The instance keeps its
         place in `ready`. Returns False if it may not run again after all, and has ended."""
         instance = (group.spec.name, index)
@@ -752,7 +756,7 @@ class BatchState(BatchOrder):
         name, index = instance
         return f"{name}.{index}{self.groups[name].spec.which(index)}"
 
-    def group_of(self, task_id: TaskId) -> Group:
+    def group_of(self, task_id: TaskId) -> BatchGroup:
         """The group of a task that is believed to be running."""
         name, _ = self.running[task_id]
         return self.groups[name]

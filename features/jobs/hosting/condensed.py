@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from ....protocol.errors import InvalidInput
-from ....protocol.messages.jobs import Job
+from ....protocol.messages.jobs import StoredJob
 from ....protocol.messages.records import USER_KEY
 from ..batch.records import LEFTOVERS
 from ..specs.former_defaults import NEW_DEFAULTS
@@ -40,7 +40,7 @@ class _FirstTransaction(msgspec.Struct):
     leftovers: bytes | None = msgspec.field(default=None, name=_LEFTOVERS_KEY)
 
 
-def condense_log(job: Job) -> CondensedLog:
+def condense_log(job: StoredJob) -> CondensedLog:
     """Return what is worth keeping of the job's log; nothing if the log is missing or malformed."""
     if not job.chunks or not job.is_complete:
         return CondensedLog()

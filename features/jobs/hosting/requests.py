@@ -13,7 +13,7 @@ from ....actors.leader_state.registry_client import Operation, PendingRequest, r
 from ....actors.leader_term import LeaderTerm
 from ....protocol.ids import Address, Principal, id_number
 from ....protocol.messages.bounds import MAX_ALL
-from ....protocol.messages.jobs import KINDS, MAX_CHUNK_BYTES, Job, JobPage, ReadJob, Restore, SubmitJob, WriteJob
+from ....protocol.messages.jobs import KINDS, MAX_CHUNK_BYTES, JobPage, ReadJob, Restore, StoredJob, SubmitJob, WriteJob
 from ....protocol.messages.registry import AdmitFramework, AppendToJob, Committed, CreateJob, FrameworkRecord
 from ....protocol.messages.scheduler import OperationResult
 from ....protocol.ownership import TRUSTED, id_token
@@ -72,7 +72,7 @@ class Jobs:
         )
 
         # Only the first chunk goes with the creation. `_continue_submission` appends the others, one for each commit.
-        job = Job(message.kind, message.digest, len(message.chunks), message.chunks[:1], 1)
+        job = StoredJob(message.kind, message.digest, len(message.chunks), message.chunks[:1], 1)
         command = CreateJob(admit, job, _size_bytes(message))
         self.registry.propose(ctx, _subject(request, message), command, request)
 
@@ -220,7 +220,7 @@ class Jobs:
             ctx.send(sender, OperationResult(message.operation_id, ok=True, data=page))
 
 
-def _page(job: Job, index: int, restore: Restore) -> JobPage:
+def _page(job: StoredJob, index: int, restore: Restore) -> JobPage:
     """Return the chunks from `index` on, until they reach MAX_CHUNK_BYTES."""
     start = end = min(len(job.chunks), max(0, index - job.first_index))
     size_bytes = 0

@@ -22,7 +22,7 @@ from ...jobs.shell import orders
 from ...jobs.summary import has_ended, instance_of
 from ..allocation import REQUEST
 from ..hosts import Host, hosts_of, hosts_to_come, kinds_of
-from ..listing import QUERY, Job, JobId, ListingEntry, is_personal, jobs_of
+from ..listing import QUERY, JobId, ListingEntry, SlurmJobRow, is_personal, jobs_of
 from ..options import BadOption
 from ..request import Request
 
@@ -72,14 +72,14 @@ def own_names() -> frozenset[str]:
     return frozenset(names)
 
 
-def is_mine(job: Job) -> bool:
+def is_mine(job: SlurmJobRow) -> bool:
     """Whether the caller's key owns the job. Holders of the cluster's key are told apart by their login names."""
     if job.owner != job.asker:
         return False
     return is_personal(job.owner) or job.user == user_name()
 
 
-def belongs_to(job: Job, user: str) -> bool:
+def belongs_to(job: SlurmJobRow, user: str) -> bool:
     """Whether a name in `--user` selects the job."""
     return is_mine(job) if user in own_names() else job.user == user
 
@@ -140,7 +140,7 @@ class Identity(NamedTuple):
 
     @property
     def name(self) -> str:
-        """As `Job.user`."""
+        """As `SlurmJobRow.user`."""
         return self.principal if is_personal(self.principal) else user_name()
 
 
@@ -167,7 +167,7 @@ async def read_jobs(
     places: bool = False,
     sandboxes: bool = False,
     own: bool = False,
-) -> list[Job]:
+) -> list[SlurmJobRow]:
     """Return the jobs, oldest first. `age_s` leaves out those that ended earlier; `runs` asks for ended tasks too,
     `places` for the queue, and `sandboxes` for the way to their steps. `own` leaves out the jobs of other keys."""
     match = {}
@@ -197,7 +197,7 @@ async def read_jobs(
     return jobs
 
 
-def entries_of(jobs: Sequence[Job], ids: Sequence[JobId]) -> list[ListingEntry]:
+def entries_of(jobs: Sequence[SlurmJobRow], ids: Sequence[JobId]) -> list[ListingEntry]:
     """Return the entries that `ids` name; without ids, all."""
     if not ids:
         return [entry for job in jobs for entry in job.entries]
@@ -214,7 +214,7 @@ def entries_of(jobs: Sequence[Job], ids: Sequence[JobId]) -> list[ListingEntry]:
     return entries
 
 
-async def instruct(client: Client, job: Job, instruction: JsonObject) -> None:
+async def instruct(client: Client, job: SlurmJobRow, instruction: JsonObject) -> None:
     """Instruct a job's scheduler, and wait for one that is starting. Raises InvalidInput, Unavailable."""
     try:
         await orders.instruct(client, job.framework_id, instruction)

@@ -10,15 +10,15 @@ from typing import Any
 from ....protocol.errors import NotFound
 from ....runtime.client import Client
 from ...jobs.shell.lookup import describe_horizon, explain_forgotten, read_forgotten
-from ..listing import ENDED_QUERY, UNDESCRIBED, Job, JobId, jobs_of
+from ..listing import ENDED_QUERY, UNDESCRIBED, JobId, SlurmJobRow, jobs_of
 
 MAX_NUMBERS = 100
 """In one question to the history."""
 
 
 async def add_ended_jobs(
-    client: Client, jobs: list[Job], ids: Sequence[JobId], age_s: int | None, match: dict[str, str]
-) -> list[Job]:
+    client: Client, jobs: list[SlurmJobRow], ids: Sequence[JobId], age_s: int | None, match: dict[str, str]
+) -> list[SlurmJobRow]:
     """Return `jobs`, which `cluster.read_jobs` has got for this `match`, with those that only the history has."""
     since_us = 0 if age_s is None else max(0, int(time.time()) - age_s) * 1_000_000
     match = {key: "" for key in ("ended_tasks", "sandboxes", "own") if key in match} | {"since_us": str(since_us)}
@@ -48,7 +48,7 @@ async def add_ended_jobs(
     return [by_number[number] for number in sorted(by_number)]
 
 
-def _missing_numbers(jobs: Sequence[Job], ids: Sequence[JobId]) -> list[int]:
+def _missing_numbers(jobs: Sequence[SlurmJobRow], ids: Sequence[JobId]) -> list[int]:
     missing = {job_id.number for job_id in ids} - {job.number for job in jobs}
     for job in jobs:
         if missing and job.request.array:
@@ -56,7 +56,7 @@ def _missing_numbers(jobs: Sequence[Job], ids: Sequence[JobId]) -> list[int]:
     return sorted(missing)
 
 
-async def refuse_forgotten(client: Client, jobs: Sequence[Job], ids: Sequence[JobId]) -> None:
+async def refuse_forgotten(client: Client, jobs: Sequence[SlurmJobRow], ids: Sequence[JobId]) -> None:
     """Raise NotFound if one of `ids` is not among `jobs`, and may be a job that the cluster has forgotten."""
     missing = _missing_numbers(jobs, ids)
     if not missing:

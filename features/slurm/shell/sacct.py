@@ -16,7 +16,7 @@ from ..allocation import CLUSTER_NAME
 from ..hosts import natural
 from ..known_options.fields import SACCT_EMPTY
 from ..known_options.queries import SACCT
-from ..listing import CANCELLED, COMPLETING, LIVE, Job, JobId, ListingEntry, TaskAttempt
+from ..listing import CANCELLED, COMPLETING, LIVE, JobId, ListingEntry, SlurmJobRow, TaskAttempt
 from ..options import Options, parse_count, parse_time_limit, read_choice
 from . import cluster, formats
 from .ended import refuse_forgotten
@@ -209,7 +209,7 @@ def _cell(name: str, entry: ListingEntry, cells: Mapping[str, object], options: 
 
 async def read_jobs(
     client: Client, ids: Sequence[JobId], age_s: int | None, needs_history: bool, own: bool = False
-) -> list[Job]:
+) -> list[SlurmJobRow]:
     """Return the jobs with their ended tasks. Only the history knows what those have used."""
     jobs = await cluster.read_jobs(client, ids, age_s, runs=True, sandboxes=True, own=own)
     if not needs_history:
@@ -222,7 +222,7 @@ async def read_jobs(
     return jobs
 
 
-async def _add_history(client: Client, jobs: Sequence[Job]) -> None:
+async def _add_history(client: Client, jobs: Sequence[SlurmJobRow]) -> None:
     by_id = {job.framework_id: job for job in jobs}
     match = {"framework_id": ",".join(by_id)}
     cursor = ""
@@ -245,7 +245,7 @@ def _read_period_s(options: Options, ids: Sequence[JobId]) -> tuple[int, float]:
     return since_s, until_s
 
 
-def _read_candidates(options: Options, ids: Sequence[JobId], needs_history: bool) -> list[Job]:
+def _read_candidates(options: Options, ids: Sequence[JobId], needs_history: bool) -> list[SlurmJobRow]:
     since_s, _ = _read_period_s(options, ids)
 
     # The leader only preselects, with a minute to spare.
@@ -256,7 +256,7 @@ def _read_candidates(options: Options, ids: Sequence[JobId], needs_history: bool
     return cluster.connection().ask(lambda client: read_jobs(client, ids, age_s, needs_history, is_own))
 
 
-def _select_entries(options: Options, ids: Sequence[JobId], jobs: Sequence[Job]) -> list[ListingEntry]:
+def _select_entries(options: Options, ids: Sequence[JobId], jobs: Sequence[SlurmJobRow]) -> list[ListingEntry]:
     """Return the entries that pass the filters, and that waited or ran between `--starttime` and `--endtime`."""
     since_s, until_s = _read_period_s(options, ids)
     filters = dict(options)

@@ -21,7 +21,7 @@ from ....runtime.client import Client, new_id
 from ...jobs.summary import has_ended
 from ..hostlist import split_items
 from ..known_options.queries import SCANCEL
-from ..listing import LIVE, PENDING, RUNNING, Job, JobId, ListingEntry
+from ..listing import LIVE, PENDING, RUNNING, JobId, ListingEntry, SlurmJobRow
 from ..options import Options
 from ..request import array_text, runs_of
 from . import cluster, formats
@@ -38,7 +38,7 @@ CANCELS_AT_ONCE = 64
 """Signals go one at a time, because each takes one of a host's few exec sessions."""
 
 
-async def _cancel(client: Client, job: Job, entries: Sequence[ListingEntry]) -> None:
+async def _cancel(client: Client, job: SlurmJobRow, entries: Sequence[ListingEntry]) -> None:
     indexes = {index for entry in entries for index in entry.indexes}
     is_whole_job = all(indexes.issuperset(entry.indexes) for entry in job.entries if entry.state in (PENDING, RUNNING))
 
@@ -65,7 +65,7 @@ async def _write_order(client: Client, task: TaskRow, order: int) -> None:
             raise MesosActorError(f"the job's process on {task['hostname']} did not take the signal")
 
 
-async def _signal(client: Client, job: Job, entries: Sequence[ListingEntry], order: int) -> None:
+async def _signal(client: Client, job: SlurmJobRow, entries: Sequence[ListingEntry], order: int) -> None:
     instances = [instance for entry in entries if entry.state == RUNNING for instance in entry.instances]
     if not instances:
         return
@@ -92,7 +92,7 @@ def _signal_order(options: Options) -> int | None:
 
 
 async def _cancel_or_signal(
-    client: Client, job: Job, entries: Sequence[ListingEntry], order: int | None, options: Options
+    client: Client, job: SlurmJobRow, entries: Sequence[ListingEntry], order: int | None, options: Options
 ) -> bool:
     """Return whether it has succeeded. An error is only printed, so that the other jobs still get their turn."""
     try:
@@ -111,7 +111,7 @@ async def _cancel_or_signal(
     return True
 
 
-async def _report_other_jobs(client: Client, ids: Sequence[JobId], jobs: Sequence[Job]) -> bool:
+async def _report_other_jobs(client: Client, ids: Sequence[JobId], jobs: Sequence[SlurmJobRow]) -> bool:
     """Print an error for each id of a live job that Slurm's commands do not list, and return whether there is one.
     It is not cancelled, because a mistyped id could end a service."""
     known = {job.number for job in jobs}

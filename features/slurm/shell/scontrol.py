@@ -23,7 +23,7 @@ from ..allocation import CLUSTER_NAME
 from ..hosts import Host, natural, partitions_of
 from ..known_options.queries import SCONTROL, SCONTROL_COMMANDS, SCONTROL_SUBJECTS
 from ..known_options.rows import Table
-from ..listing import LIVE, RUNNING, Job, ListingEntry, parse_ids
+from ..listing import LIVE, RUNNING, ListingEntry, SlurmJobRow, parse_ids
 from ..options import Options, parse_time_limit, read_count, read_nice
 from ..request import MAX_ARRAY_TASKS
 from . import cluster, formats, sinfo
@@ -313,7 +313,7 @@ async def _change_jobs(client: Client, verb: str, entries: Sequence[ListingEntry
                 await cluster.instruct(client, job, {"do": "requeue", "tasks": tasks})
 
 
-def _check_change(verb: str, job: Job, entries: Sequence[ListingEntry]) -> None:
+def _check_change(verb: str, job: SlurmJobRow, entries: Sequence[ListingEntry]) -> None:
     if not any(entry.state in LIVE for entry in entries):
         raise InvalidInput(f"Job has already finished for job {job.number}; submit it anew")
 

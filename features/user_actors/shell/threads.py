@@ -29,7 +29,7 @@ def make_array(dtype: str, shape: tuple[int, ...], data: bytes | memoryview) -> 
 MAX_THREADS = 32
 """Limit on the blocking functions that run at once in one process. Further ones wait."""
 _CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""Counts a suspension of the host, during which a lease runs out. On macOS the monotonic clock does so."""
+"""Counts a suspension of the host, during which a tenure runs out. On macOS the monotonic clock does so."""
 
 
 class ThreadPlatform:

@@ -217,7 +217,7 @@ class SimChannel:
         return self._call is not None and self._call.number == number
 
     def lend(self, task_id: str, address: wire.LaneAddress, modules_name: str) -> bool:
-        runners = (worker.leases.get(task_id) for worker in self._submitter.workers.values())
+        runners = (worker.lane_tasks.get(task_id) for worker in self._submitter.workers.values())
         self.runner = next((runner for runner in runners if runner and runner.is_alive), None)
         self._takes_calls = self.runner is not None
         self._returned = False
@@ -278,7 +278,7 @@ class SimWorker(Executor):
 
     def __init__(self, submitter: SimSubmitter) -> None:
         self.submitter = submitter
-        self.leases: dict[str, SimRunner] = {}
+        self.lane_tasks: dict[str, SimRunner] = {}
 
     def on_start(self) -> None:
         assert isinstance(self._driver, ExecutorActor)
@@ -296,8 +296,8 @@ class SimWorker(Executor):
 
     def on_launch(self, task: Task) -> None:
         call = decode(task.data, type=wire.CallData)
-        if call.lease:
-            self.leases[task.task_id] = SimRunner(self, task.task_id)
+        if call.is_lane_task:
+            self.lane_tasks[task.task_id] = SimRunner(self, task.task_id)
             self.update(task.task_id, TaskState.RUNNING)
         else:
             self.files[wire.BEGUN] += wire.begun_line(task.task_id)
@@ -313,12 +313,12 @@ class SimWorker(Executor):
         return wire.FILE + encode(wire.FileNote(path, len(result)))
 
     def on_kill(self, task_id: TaskId, grace_s: float) -> None:
-        if runner := self.leases.get(task_id):
+        if runner := self.lane_tasks.get(task_id):
             self.send(runner.receiver.drain())
         self.after(round(grace_s * 1e6), partial(self.end, task_id, TaskState.KILLED, wire.ENDED))
 
     def on_shutdown(self, grace_s: float) -> None:
-        self.leases.clear()
+        self.lane_tasks.clear()
         super().on_shutdown(grace_s)
 
     def on_message(self, data: bytes) -> None:
@@ -339,7 +339,11 @@ class SimWorker(Executor):
 
     def _answer(self, frame: bytes) -> Reply | None:
         request = decode(frame, type=Request)
-        return self.leases[request.task_id].receiver.on_request(request) if request.task_id in self.leases else Reply()
+        return (
+            self.lane_tasks[request.task_id].receiver.on_request(request)
+            if request.task_id in self.lane_tasks
+            else Reply()
+        )
 
     def send(self, reply: Reply) -> None:
         self.submitter.reply(self.executor_id, reply)
@@ -350,7 +354,7 @@ class SimWorker(Executor):
         )
 
     def end(self, task_id: str, state: TaskState, result: bytes) -> None:
-        self.leases.pop(task_id, None)
+        self.lane_tasks.pop(task_id, None)
         self.post((task_id, state, "", result))
         wake(self.host, "executor", self)
 
@@ -362,7 +366,7 @@ class SimWorker(Executor):
 
 
 class SimRunner:
-    """The process of a lease."""
+    """The process of a lane task."""
 
     def __init__(self, worker: SimWorker, task_id: str) -> None:
         self.receiver = Receiver(task_id, self)
@@ -377,7 +381,7 @@ class SimRunner:
 
     @property
     def is_alive(self) -> bool:
-        return self._worker.host.up and not self._worker.run_has_ended and self.task_id in self._worker.leases
+        return self._worker.host.up and not self._worker.run_has_ended and self.task_id in self._worker.lane_tasks
 
     def end_local_call(self) -> None:
         self.has_local_call = False
@@ -407,7 +411,7 @@ class SimRunner:
             self._worker.end(self.task_id, TaskState.FINISHED, wire.RELEASED)
 
     def _after(self, delay_us: int, action: Callable[[], None]) -> None:
-        self._worker.after(delay_us, lambda: action() if self.task_id in self._worker.leases else None)
+        self._worker.after(delay_us, lambda: action() if self.task_id in self._worker.lane_tasks else None)
 
     def _next(self) -> None:
         if self._batch:

@@ -15,7 +15,7 @@ from ....protocol.ids import FrameworkId, OperationId
 from ....protocol.messages.base import Message
 from ....protocol.messages.clients import Instruct
 from ....protocol.messages.scheduler import Teardown
-from ...judge.record import NEVER, Job, Record
+from ...judge.record import NEVER, JobTrace, Record
 from ...world.world import InvariantViolation
 from ..stage import Stage
 from ..workload import KeepSchedule
@@ -99,7 +99,7 @@ class CronUser:
 
     def _breaches(self, record: Record) -> Iterator[str]:
         due_times_s = self._due_times_s(record)
-        runs: dict[float, Job] = {}
+        runs: dict[float, JobTrace] = {}
         for run in (job for job in record.jobs if job.cron_id and job.cron_id == self._job_id and job.ids):
             due_s = datetime.fromisoformat(run.scheduled).timestamp() - record.epoch_s
             if due_s not in due_times_s or run.submitted_s < due_s:
@@ -127,7 +127,7 @@ class CronUser:
             if datetime.fromtimestamp(record.epoch_s + time_s, zone).minute in minutes
         ]
 
-    def _must_run(self, due_s: float, runs: list[Job], record: Record) -> bool:
+    def _must_run(self, due_s: float, runs: list[JobTrace], record: Record) -> bool:
         latest_s = due_s + PROMPT_S
         if due_s < self._done_s.get("apply", NEVER) + NOTICE_S or latest_s > self._sent_s.get("remove", record.end_s):
             return False
@@ -143,7 +143,7 @@ class CronUser:
         return not any(trouble.start_s <= latest_s and due_s <= trouble.end_s + RECOVERY_S for trouble in troubles)
 
 
-def _overlap(earlier: Job, later: Job, record: Record) -> bool:
+def _overlap(earlier: JobTrace, later: JobTrace, record: Record) -> bool:
     """Whether the earlier run was certainly active at the submission of the later one. An end is only noticed under a
     leader that works."""
     noticed_s = later.submitted_s + NOTICE_S

@@ -7,7 +7,7 @@ import pytest
 from mesos_actor.protocol.ids import OperationId, Principal
 from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.clients import Instruct
-from mesos_actor.protocol.messages.jobs import Job
+from mesos_actor.protocol.messages.jobs import StoredJob
 from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from tests.actors.master_world import World
@@ -30,7 +30,7 @@ def audited(world: World) -> list[str]:
 def test_only_an_owners_lookup_of_actors_is_not_audited(principal: str, data: bytes, expected: list[str]) -> None:
     world = World()
     framework = world.framework(principal="ann")
-    world.master.cluster.frameworks[framework].job = Job("actors", "digest", 0)
+    world.master.cluster.frameworks[framework].job = StoredJob("actors", "digest", 0)
 
     world.deliver("peer:c/client", Instruct(OperationId("o"), framework, data), principal)
 

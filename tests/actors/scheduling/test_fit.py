@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.actors.constraints import site_of, with_constraints
 from mesos_actor.actors.scheduling import ALL_SLOTS, HostSpec, Load, Peers, Request, fit
-from mesos_actor.features.jobs.batch.group import Group
+from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.features.jobs.placement import HostPorts
 from mesos_actor.features.jobs.service.demands import ServiceDemands
 from mesos_actor.features.jobs.service.drain import MovableService
@@ -86,7 +86,7 @@ def count_by_fit(demand: Demand, host: DrawnHost, peers: list[DrawnHost]) -> int
 def test_a_batch_launches_as_many_tasks_as_fit(
     keys: dict[str, Any], cluster: tuple[DrawnHost, ...], running_on: list[int]
 ) -> None:
-    group = Group(batch_spec({"name": "b", "task": [keys]}).task[0])
+    group = BatchGroup(batch_spec({"name": "b", "task": [keys]}).task[0])
     peers = []
     for number, index in enumerate(running_on):
         if group.refusal(cluster[index].offer) is None:

@@ -10,7 +10,7 @@ import pytest
 
 from mesos_actor.actors.scheduling import forecast
 from mesos_actor.actors.scheduling.state import SchedulingState
-from mesos_actor.features.jobs.batch.group import Group
+from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.hosts import ChangeMaintenance, MachineId, MaintenanceWindow
@@ -147,7 +147,7 @@ def test_a_task_that_waits_for_a_port_or_a_relation_starts_when_their_holder_end
 
 
 def test_a_job_that_turns_free_room_down_is_promised_no_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Group, "_is_too_long_for", lambda *_: True)  # a reason of which the master knows nothing
+    monkeypatch.setattr(BatchGroup, "_is_too_long_for", lambda *_: True)  # a reason of which the master knows nothing
     sim = cluster(1)
     job = batch(sim, "choosy", 600, cpus=1)
     sim.run(2)

@@ -15,7 +15,7 @@ from mesos_actor.runtime.local_processes import Ended
 from mesos_actor.simulation.drawing.trials import draw_trial
 from mesos_actor.simulation.runs import fuzzer
 from mesos_actor.simulation.runs.replay import Replay
-from mesos_actor.simulation.runs.trial import Broken, Shape, Trial, TrialRun, play
+from mesos_actor.simulation.runs.trial import Broken, ClusterShape, Trial, TrialRun, play
 from tests.cluster.in_process import run_command
 from tests.cluster.real_cluster import LIMIT_S
 from tests.simulation import bugs
@@ -62,7 +62,7 @@ def test_a_search_can_list_all_failures_and_the_lines_that_it_missed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def play_seed(seed: int) -> TrialRun:
-        run = play(Trial(shape=Shape(masters=1, agents=1), bad_us=1))
+        run = play(Trial(shape=ClusterShape(masters=1, agents=1), bad_us=1))
         run.error = AssertionError("it is odd") if seed % 2 else None
         return run
 

@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 from mesos_actor.features.calls.shell.executor import CallFuture, ClusterExecutor, WorkerLost
-from mesos_actor.features.calls.shell.leases import LEASE
+from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.transport.lane import LaneDialer
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
@@ -27,11 +27,11 @@ def one_worker(shared: Cluster) -> Iterator[ClusterExecutor]:
     with ClusterExecutor(masters=shared.masters, key_dir=shared.key_dir, cpus=0.1, mem_mb=64, max_workers=1) as made:
         yield made
         made.kill_workers()
-    # An idle lease outlives `shutdown` for a moment, and other tests expect no running task.
+    # An idle lane task outlives `shutdown` for a moment, and other tests expect no running task.
     own = made._calls.framework.framework_id
     until(
         lambda: all(row["state"] in TERMINAL for row in shared.rows("tasks") if row["framework_id"] == own),
-        "the last lease has ended",
+        "the last lane task has ended",
         PATIENCE_S,
     )
 
@@ -40,7 +40,7 @@ def one_worker(shared: Cluster) -> Iterator[ClusterExecutor]:
 def pool(one_worker: ClusterExecutor) -> ClusterExecutor:
     def uses_the_lane() -> bool:
         call = one_worker.submit(abs, -1)
-        return call.result(PATIENCE_S) == 1 and call.task_id.startswith(LEASE)
+        return call.result(PATIENCE_S) == 1 and call.task_id.startswith(LANE_TASK)
 
     until(uses_the_lane, "a call has used the lane", PATIENCE_S)
     return one_worker
@@ -75,7 +75,7 @@ def test_calls_are_independent_and_may_be_large(pool: ClusterExecutor) -> None:
     assert len(pool.submit(os.listdir, "/proc/self/task").result(PATIENCE_S)) == 1
 
 
-def test_calls_with_the_same_large_function_share_a_lease(pool: ClusterExecutor, tmp_path: Path) -> None:
+def test_calls_with_the_same_large_function_share_a_lane_task(pool: ClusterExecutor, tmp_path: Path) -> None:
     table = bytearray(1 << 20)
 
     def add(number: int) -> int:
@@ -90,7 +90,7 @@ def test_calls_with_the_same_large_function_share_a_lease(pool: ClusterExecutor,
     (tmp_path / "go").touch()
 
     assert [future.result(PATIENCE_S) for future in futures] == [10, 11, 12, 20, 21, 22, 10, 11, 12]
-    assert any(future.task_id.startswith(LEASE) for future in futures)
+    assert any(future.task_id.startswith(LANE_TASK) for future in futures)
 
 
 def submit_locally(pool: ClusterExecutor, function: Callable[..., Any], *args: Any) -> CallFuture[Any]:
@@ -101,7 +101,7 @@ def submit_locally(pool: ClusterExecutor, function: Callable[..., Any], *args: A
         before, future = channel.calls, pool.submit(function, *args)
         if channel.calls > before:
             return future
-        future.exception(PATIENCE_S)  # the lease has just expired
+        future.exception(PATIENCE_S)  # the lane task has just expired
 
 
 def test_the_local_channel_carries_results_errors_and_losses(pool: ClusterExecutor) -> None:

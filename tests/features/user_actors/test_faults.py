@@ -12,7 +12,7 @@ from mesos_actor import Actor, ActorError, Answer, NotDelivered, OutcomeUnknown,
 from mesos_actor.features.user_actors import caller, directory, state, turns, worker
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
 from mesos_actor.simulation.cluster.workload import Transfer, UseActors
-from mesos_actor.simulation.runs.trial import Shape, Trial, play
+from mesos_actor.simulation.runs.trial import ClusterShape, Trial, play
 from mesos_actor.testing import Chances, InvariantViolation, SeededPlan, SimCluster, SimProgram, cluster
 from tests.features.user_actors.samples import Ledger
 from tests.repetitions import thorough
@@ -213,10 +213,10 @@ def test_actors_pause_without_a_master_and_then_go_on() -> None:
 
 
 @pytest.mark.slow
-def test_the_supervisor_refuses_the_commit_of_an_incarnation_that_ignores_its_lease(
+def test_the_supervisor_refuses_the_commit_of_an_incarnation_that_ignores_its_tenure(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(worker, "LEASE_S", 1e6)
+    monkeypatch.setattr(worker, "TENURE_S", 1e6)
     monkeypatch.setattr(worker.Incarnation, "kill", lambda *_: None)
     sim = cluster(invariants=False)
     near, far = sim.actors(), sim.actors()
@@ -353,8 +353,8 @@ def test_a_run_is_repeatable() -> None:
 # -- planted bugs -----------------------------------------------------------------------------------------------------
 
 
-def test_a_successor_that_does_not_wait_for_the_lease_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(directory, "LEASE_S", -5)
+def test_a_successor_that_does_not_wait_for_the_tenure_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(directory, "TENURE_S", -5)
 
     with pytest.raises(InvariantViolation, match="one-incarnation-at-a-time"):
         partition()
@@ -416,7 +416,7 @@ def test_a_trial_finds_orphans_and_lost_writes(
     if bug:
         monkeypatch.setattr(*bug, lambda *_: None)
 
-    found = play(Trial(shape=Shape(masters=1), work=(UseActors(0, calls=50),))).broken
+    found = play(Trial(shape=ClusterShape(masters=1), work=(UseActors(0, calls=50),))).broken
 
     assert (found and found.what) == broken
 

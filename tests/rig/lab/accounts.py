@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from mesos_actor.protocol.ids import id_number
-from mesos_actor.simulation.judge.record import Job, Process
+from mesos_actor.simulation.judge.record import JobTrace, Process
 from tests.cluster.separate_hosts import wait_until
 from tests.rig.ledger import count_effects, read_ledger
 from tests.rig.premises import Person
@@ -36,7 +36,7 @@ class Accounts:
         wait_until(lambda: PAGE_ADDRESS.search(laptop.log.read_text()), "the page is served")
         ((self._page, self._token),) = PAGE_ADDRESS.findall(laptop.log.read_text())
 
-    def _read_page(self, what: str, job: Job) -> Any:
+    def _read_page(self, what: str, job: JobTrace) -> Any:
         """Return the data that the page's script gets for a part of a job's page. Like that script, it asks again."""
         address = f"{self._page}read?what={what}&id={job.ids[0]}"
         answers = []
@@ -50,21 +50,21 @@ class Accounts:
         wait_until(has_answered, f"the page has the {what} of {job.name}", pause_s=2)
         return answers[0]
 
-    def _list_processes(self, job: Job) -> list[Process]:
+    def _list_processes(self, job: JobTrace) -> list[Process]:
         premises = self._member.premises
         processes = read_ledger(premises.ledger.read_text().splitlines(), premises.record)
         return [process for process in processes if process.job_id in job.ids]
 
-    def _find_last_processes(self, attempts: Sequence[Job]) -> dict[int, Process]:
+    def _find_last_processes(self, attempts: Sequence[JobTrace]) -> dict[int, Process]:
         """Return the process that has decided each instance: the last that has ended by itself."""
         processes = (process for job in attempts for process in self._list_processes(job))
         return {process.index: process for process in processes if process.exit_status is not None}
 
-    def find_successes_on(self, host: str, attempts: Sequence[Job]) -> set[int]:
+    def find_successes_on(self, host: str, attempts: Sequence[JobTrace]) -> set[int]:
         last = self._find_last_processes(attempts).values()
         return {process.index for process in last if process.host == host and process.has_succeeded}
 
-    def check_failures(self, job: Job, mistakes: Mapping[str, set[int]]) -> None:
+    def check_failures(self, job: JobTrace, mistakes: Mapping[str, set[int]]) -> None:
         """Raises AssertionError unless the report names the instances that have failed, each under its true cause."""
         failed = {index for index, process in self._find_last_processes([job]).items() if not process.has_succeeded}
         assert failed == set().union(*mistakes.values()), f"by the ledger, {failed} have failed"
@@ -80,7 +80,7 @@ class Accounts:
             assert group["last_line"].startswith(tuple(causes)) if group["last_line"] else group["remark"], group
         assert reported == failed, report
 
-    def compare_sweep(self, attempts: Sequence[Job]) -> Iterator[str]:
+    def compare_sweep(self, attempts: Sequence[JobTrace]) -> Iterator[str]:
         """Yield each difference from the ledger, for a sweep whose last attempt has finished."""
         name = attempts[0].name
         last = self._find_last_processes(attempts).values()
@@ -100,7 +100,7 @@ class Accounts:
         for job in attempts:
             yield from self._compare_tasks(job)
 
-    def _compare_tasks(self, job: Job) -> Iterator[str]:
+    def _compare_tasks(self, job: JobTrace) -> Iterator[str]:
         last = self._find_last_processes([job]).values()
         ran = {(process.task_id, process.host, "failed" if process.exit_status else "finished") for process in last}
 

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from benchmarks.containers import training_image
 from mesos_actor.simulation.judge.files import BatchFile
-from mesos_actor.simulation.judge.record import NEVER, Job, Span, Version
+from mesos_actor.simulation.judge.record import NEVER, JobTrace, Span, Version
 from tests.cluster.separate_hosts import wait_until
 from tests.rig.checks import Claim, claim_none
 from tests.rig.lab.accounts import Accounts
@@ -44,7 +44,7 @@ SCAN_STATUS = 3
 @dataclass
 class Sweep:
     name: str
-    attempts: list[Job]
+    attempts: list[JobTrace]
 
     @property
     def newest_id(self) -> str:
@@ -164,7 +164,7 @@ class Sweeps:
         line = f"cd ~/{sweep.name}; mesos-actor submit --again {sweep.newest_id} {options} --json --timeout 3m"
         applied = json.loads(self._member.run(line))
         version.done_s = self._premises.now_s()
-        job = Job(ids=[applied["framework_id"]], user=self._member.user, versions=[version])
+        job = JobTrace(ids=[applied["framework_id"]], user=self._member.user, versions=[version])
         self._premises.record.jobs.append(job)
         sweep.attempts.append(job)
 

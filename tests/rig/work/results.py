@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from mesos_actor.simulation.judge.record import Job
+from mesos_actor.simulation.judge.record import JobTrace
 from tests.rig.checks import Claim, claim_none
 from tests.rig.nodes import PROGRAMS
 from tests.rig.premises import Premises
@@ -54,7 +54,7 @@ class Results:
         self._premises = premises
         (self._member,) = premises.members.values()
         self._program = Path(shutil.copy(PROGRAMS / "trial.py", premises.shared))
-        self._sweeps: dict[str, Job] = {}
+        self._sweeps: dict[str, JobTrace] = {}
         self._submit()
         self._feeding = premises.threads.submit(self._keep_busy)
 

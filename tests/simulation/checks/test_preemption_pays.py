@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.jobs.batch.group import Group
+from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.simulation.judge.record import EndedBy
 from mesos_actor.testing import BrokenPromise, SimCluster
 from tests.simulation.judge.scenes import batch, hosts, service
@@ -64,7 +64,7 @@ def test_an_exclusive_task_preempts_all_but_the_copies_on_every_host() -> None:
 
 @pytest.mark.slow
 def test_a_host_that_a_job_has_declined_is_not_emptied_for_it_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Group, "_is_too_long_for", lambda group, _offer: group.spec.mem == 64)
+    monkeypatch.setattr(BatchGroup, "_is_too_long_for", lambda group, _offer: group.spec.mem == 64)
     sim = hosts("cpus:1", "cpus:1")
     sim.play([batch(0, "low", 10_000, instances=2), batch(5, "choosy", 10, priority=10, mem=64)])
     sim.run(2_000)

@@ -11,7 +11,7 @@ import pytest
 from mesos_actor.actors.scheduling.offers.placement import Placer
 from mesos_actor.actors.scheduling.plans import PlannedStart
 from mesos_actor.actors.scheduling.state import SchedulingState
-from mesos_actor.features.jobs.batch.group import Group
+from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.hosts import ChangeMaintenance, MachineId, MaintenanceWindow
@@ -375,7 +375,7 @@ def test_a_planted_bug_is_found(
 
 def test_an_exclusive_task_beside_another_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SchedulingState, "_is_vacant", lambda *_: True)
-    monkeypatch.setattr(Group, "refusal", lambda *_: None)
+    monkeypatch.setattr(BatchGroup, "refusal", lambda *_: None)
     queue = Queue("cpus:4")
     queue.job("other", 10)
     queue.job("alone", 10, exclusive=True)

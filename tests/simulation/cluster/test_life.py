@@ -13,7 +13,7 @@ from mesos_actor.protocol.messages.records import AgentFrameworkRecord, AgentIde
 from mesos_actor.protocol.messages.registry import FrameworkRecord
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason, TaskState
-from mesos_actor.simulation.runs.trial import Shape, Trial
+from mesos_actor.simulation.runs.trial import ClusterShape, Trial
 from mesos_actor.simulation.world.faults import Crash, Cut
 from mesos_actor.testing import ActorFailed, Host, Plan, Run, SimCluster, SimFramework, cluster, play, run_of
 from tests.simulation.cluster.sleeping_tasks import FAILED, FINISHED, RUNNING, running, sleep
@@ -527,7 +527,7 @@ def test_a_group_that_was_never_founded_gets_its_dead_founder_back() -> None:
     """The first leader is elected when all have heard from each other (docs/operate/production.md)."""
     faults = (Cut("master1", "master2", 0), Crash("master2", 100_000))
 
-    run = play(Trial(seed=1, shape=Shape(masters=3, agents=1), bad_us=10_000_000, faults=faults))
+    run = play(Trial(seed=1, shape=ClusterShape(masters=3, agents=1), bad_us=10_000_000, faults=faults))
 
     assert run.broken is None
     assert run.sim is not None and all(master.up for master in run.sim.masters)

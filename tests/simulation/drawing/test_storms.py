@@ -11,7 +11,7 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.simulation.cluster.workload import RunJob, Transfer
 from mesos_actor.simulation.drawing.storms import SITUATIONS, Scene, Situation, absence, seesaw, storm
-from mesos_actor.simulation.runs.trial import Shape, Trial
+from mesos_actor.simulation.runs.trial import ClusterShape, Trial
 from mesos_actor.simulation.world.faults import Clock, Crash, Stall
 from mesos_actor.testing import cluster, draw_trial, play
 
@@ -44,7 +44,7 @@ def test_a_seesaw_passes_the_lead_between_two_while_lines_of_one_of_them_are_hel
     assert int(lame.removeprefix("master")) in targets
     assert any(isinstance(step, RunJob) for step in steps)
 
-    shape = Shape(masters=3, agents=2)
+    shape = ClusterShape(masters=3, agents=2)
     run = play(Trial(shape=shape, work=tuple(sorted(steps, key=lambda s: s.at_us)), faults=tuple(faults)))
     assert run.sim is not None and run.broken is None
     terms = [master.newest_term for master in run.sim.masters]

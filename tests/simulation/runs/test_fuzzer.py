@@ -22,7 +22,7 @@ from mesos_actor.simulation.runs.failure_report import Told, _excerpt, concernin
 from mesos_actor.simulation.runs.fuzzer import play_seed
 from mesos_actor.simulation.runs.replay import read_replay
 from mesos_actor.simulation.runs.shrink import Shrinker, likened, minimize, moved
-from mesos_actor.simulation.runs.trial import Broken, Shape, Trial, TrialRun
+from mesos_actor.simulation.runs.trial import Broken, ClusterShape, Trial, TrialRun
 from mesos_actor.simulation.world.faults import Crash, Delay, Isolate, Stop, hosts_of
 from mesos_actor.simulation.world.world import InvariantViolation, NotReached
 from mesos_actor.testing import (
@@ -311,7 +311,7 @@ def test_a_framework_may_expire_only_if_faults_outlast_its_failover_timeout(
 ) -> None:
     outage = kind("framework0", 2 * SECOND_US, 720 * SECOND_US)
     work = (workload.RunJob(0, workload.sleepers(1, 5) | {"failover_timeout": "10m"}, attached=True),)
-    trial = Trial(shape=Shape(masters=1, agents=1), bad_us=750 * SECOND_US, work=work, faults=(outage,))
+    trial = Trial(shape=ClusterShape(masters=1, agents=1), bad_us=750 * SECOND_US, work=work, faults=(outage,))
 
     run = play(trial)
 

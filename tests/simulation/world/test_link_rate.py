@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.simulation.drawing.trials import NARROW_BYTES_PER_S, draw_trial
-from mesos_actor.simulation.runs.trial import Shape
+from mesos_actor.simulation.runs.trial import ClusterShape
 from mesos_actor.simulation.world.plan import Plan
 from tests.features.jobs.job_cluster import rows, submit
 
 
 @pytest.mark.parametrize(("bytes_per_s", "took_s"), [(0, 0), (125_000, 2), (250_000, 1)])
 def test_a_large_message_takes_its_time(bytes_per_s: int, took_s: int) -> None:
-    sim = Shape(masters=1, agents=1, link_bytes_per_s=bytes_per_s).build(Plan.of(()), seed=0)
+    sim = ClusterShape(masters=1, agents=1, link_bytes_per_s=bytes_per_s).build(Plan.of(()), seed=0)
     rows(sim, "status")
     began_us = sim.world.now_us
 

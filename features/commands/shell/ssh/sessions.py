@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from .....protocol.rows.tasks import TaskRow
 
 SILENCE_S = 25.0
-"""How long a keep-alive is repeated. By then the agent has ended the session's lease."""
+"""How long a keep-alive is repeated. By then the agent has ended the silent session."""
 
 
 class ChannelSession:
@@ -69,7 +69,7 @@ class ChannelSession:
             others = (streams.send(self._read_input), self._keep_alive(), self._watch_channel())
             return shell_status(await run_beside(streams.receive(self._write_output), *others))
         except BaseException:
-            # Otherwise the command would run, and count against its user, until the lease ends.
+            # Otherwise the command would run, and count against its user, until the session times out.
             request = ControlExec(new_id(), self._name, hang_up=True)
             await self._client.ask(self._agent, request, request.operation_id, CLOSE_S)
             raise

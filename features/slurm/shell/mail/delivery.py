@@ -11,7 +11,7 @@ from .....protocol.ids import id_number
 from ....jobs.shell.mail import run_mail_program
 from ....jobs.specs.notify import are_addresses
 from ...allocation import CLUSTER_NAME
-from ...listing import CANCELLED, COMPLETING, Job
+from ...listing import CANCELLED, COMPLETING, SlurmJobRow
 from ...mail import JOB_TIMEOUT_S, Mail, mails_due
 from .. import formats
 
@@ -79,7 +79,7 @@ def _variables(mail: Mail) -> dict[str, str]:
     return {name: formats.text_of(value) for name, value in values.items()}
 
 
-def _send_mails(program: str, before: Job, after: Job) -> None:
+def _send_mails(program: str, before: SlurmJobRow, after: SlurmJobRow) -> None:
     """Raises OSError, SubprocessError, ValueError."""
     recipients = after.request.mail_user or after.user
     if not are_addresses(recipients):
@@ -104,7 +104,7 @@ def main() -> int:
         before, after = json.loads(line)
         signal.alarm(JOB_TIMEOUT_S)
         try:
-            _send_mails(sys.argv[-1], Job(before), Job(after))
+            _send_mails(sys.argv[-1], SlurmJobRow(before), SlurmJobRow(after))
         except Exception as error:  # noqa: BLE001 - whatever one user's job holds, the others must get their mail
             print(f"job {id_number(after['framework_id'])}: {error}", file=sys.stderr)
         signal.alarm(0)

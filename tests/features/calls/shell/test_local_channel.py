@@ -1,4 +1,4 @@
-"""The submitter's end of the local channel, on real sockets. The test plays the lease's process."""
+"""The submitter's end of the local channel, on real sockets. The test plays the lane task's process."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ CALL = CallContent(Parcel(Manifest(b"call")))
 
 
 class Loan:
-    """A channel that has borrowed `lease`. `told` gets what it posts, and the calls that it settles."""
+    """A channel that has borrowed `lane_task`. `told` gets what it posts, and the calls that it settles."""
 
     def __init__(self, results: Path, channel: LocalChannel | None = None) -> None:
         self.told: queue.SimpleQueue[Returned | tuple[int, bytes]] = queue.SimpleQueue()
@@ -42,9 +42,9 @@ class Loan:
         self.address = LaneAddress("", "", boot_id(), os.fsencode(results), (found.st_dev, found.st_ino))
         self.listener = socket.socket(socket.AF_UNIX)
         with contextlib.chdir(results):
-            self.listener.bind(channel_name("lease"))
+            self.listener.bind(channel_name("lane_task"))
         self.listener.listen()
-        assert self.channel.lend("lease", self.address, "")
+        assert self.channel.lend("lane_task", self.address, "")
         self.process = self.listener.accept()[0]
 
     def next(self) -> tuple[int | None, bytes]:
@@ -62,14 +62,14 @@ def loan(tmp_path: Path) -> Iterator[Loan]:
 
 def test_a_short_result_is_settled_without_the_scheduler(loan: Loan) -> None:
     for number in range(2):
-        assert (loan.channel.send(number, CALL), loan.channel.send(9, CALL)) == ("lease", "")
+        assert (loan.channel.send(number, CALL), loan.channel.send(9, CALL)) == ("lane_task", "")
         loan.process.sendall(framed(b"V" + read_framed(loan.process.fileno())[-1:]))
         assert loan.next()[0] == number
 
     assert loan.channel.recall(has_ended=False) and not loan.channel.send(9, CALL)
 
 
-def test_a_recalled_lease_is_returned_after_its_call(loan: Loan) -> None:
+def test_a_recalled_lane_task_is_returned_after_its_call(loan: Loan) -> None:
     loan.channel.send(7, CALL)
     assert not loan.channel.recall(has_ended=False)
     loan.process.sendall(framed(b"V"))
@@ -94,7 +94,7 @@ def test_the_end_of_the_process_tells_whether_it_may_have_started_the_call(
     assert not loan.channel.send(8, CALL)
 
 
-def test_an_ended_lease_is_not_waited_for_while_a_child_keeps_its_socket(loan: Loan) -> None:
+def test_an_ended_lane_task_is_not_waited_for_while_a_child_keeps_its_socket(loan: Loan) -> None:
     loan.channel.send(7, CALL)
     loan.channel.recall(has_ended=True)
 
@@ -119,7 +119,7 @@ def test_a_signal_handlers_exception_never_sends_a_call_twice(
     assert loan.next() == (7, ENDED)
 
 
-def test_a_full_queue_of_posts_loses_neither_the_lease_nor_the_shutdown(
+def test_a_full_queue_of_posts_loses_neither_the_lane_task_nor_the_shutdown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(callbacks, "MAX_POSTED", 0)
@@ -146,9 +146,9 @@ def test_other_calls_are_left_to_the_scheduler(loan: Loan) -> None:
 def test_only_the_workers_own_socket_is_used(loan: Loan, tmp_path: Path, fault: str) -> None:
     address, path = loan.address, tmp_path / channel_name("next")
     if fault == "a symlink":
-        path.symlink_to(channel_name("lease"))
+        path.symlink_to(channel_name("lane_task"))
     elif fault != "no socket":
-        (tmp_path / channel_name("lease")).rename(path)
+        (tmp_path / channel_name("lane_task")).rename(path)
         address = replace(address, boot_id="x") if fault == "another host" else replace(address, results_inode=(0, 0))
 
     assert not loan.channel.lend("next", address, "")

@@ -595,11 +595,11 @@ def test_multiprocessing_works_in_a_call(tmp_path: Path, method: str) -> None:
 
 
 @pytest.mark.zmq
-def test_the_leases_of_a_silent_client_end_and_keep_their_journals(tmp_path: Path) -> None:
+def test_the_lane_tasks_of_a_silent_client_end_and_keep_their_journals(tmp_path: Path) -> None:
     async def serve() -> None:
         prepare(tmp_path)
         lane = LaneServer(tmp_path, "127.0.0.1", WorkerSettings(PYTHON, 1, lane_key=LaneDialer(1).key))
-        channel, *_ = lane.open("lease", lambda: None)
+        channel, *_ = lane.open("lane_task", lambda: None)
         os.set_blocking(channel, False)
         for _ in range(3):
             lane.answer(msgspec.msgpack.encode(Request()))
@@ -610,8 +610,8 @@ def test_the_leases_of_a_silent_client_end_and_keep_their_journals(tmp_path: Pat
         lane.drain_if_silent()
 
         assert os.read(channel, 100) == framed(b"")
-        lane.leases["lease"].close()
+        lane.lane_tasks["lane_task"].close()
         lane.close()
 
     asyncio.run(serve())
-    assert (tmp_path / "results" / "lease").exists()
+    assert (tmp_path / "results" / "lane_task").exists()

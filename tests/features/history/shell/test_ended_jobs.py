@@ -24,7 +24,7 @@ from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, Role
 from mesos_actor.protocol.messages.ended_jobs import FindJobs, JobFilter
 from mesos_actor.protocol.messages.history import FrameworkHistory, HistoryRows, TaskHistory
-from mesos_actor.protocol.messages.jobs import Job
+from mesos_actor.protocol.messages.jobs import StoredJob
 from mesos_actor.protocol.messages.questions import Query
 from mesos_actor.protocol.messages.registry import FrameworkRecord
 from mesos_actor.protocol.messages.values import FrameworkInfo
@@ -100,7 +100,7 @@ def test_the_dictionary_of_stored_rows_never_changes() -> None:
 def test_a_malformed_log_costs_a_job_only_its_definition(submitted: bytes, log: tuple[bytes, ...]) -> None:
     chunks = (*chunks_of({"submission": submitted}), *log)
     record = draw_record(random.Random(0), 1)
-    row = to_row(replace(record, job=Job("batch", "", 1, chunks, len(chunks))))
+    row = to_row(replace(record, job=StoredJob("batch", "", 1, chunks, len(chunks))))
 
     assert replace(to_record(row, with_log=True), job=None) == record
 

@@ -11,7 +11,7 @@ import pytest
 from mesos_actor.actors.leader_state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.problems.listing import MAX_EQUAL_JOBS
-from mesos_actor.features.jobs.batch.group import Group
+from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.features.jobs.hosting.dormancy import DormantJobs
 from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
 from mesos_actor.protocol.ids import FrameworkId, OperationId
@@ -162,7 +162,7 @@ def test_a_submission_with_its_queries_and_its_run_costs_the_same_beside_more_jo
 
 
 def test_a_job_that_keeps_declining_is_not_restarted_for_each_offer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Group, "_is_too_long_for", lambda *_: True)  # a reason of which the master knows nothing
+    monkeypatch.setattr(BatchGroup, "_is_too_long_for", lambda *_: True)  # a reason of which the master knows nothing
     sim = cluster(agents=1, resources="cpus:4;mem:4096")
     sent: list[type] = []
     for kind in (ReadJob, Decline):

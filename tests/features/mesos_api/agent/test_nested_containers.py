@@ -154,7 +154,7 @@ def test_the_waiting_requests_of_one_principal_do_not_keep_another_out(monkeypat
     assert [one.status for one in waits] == [0, 503, 0]
 
 
-def test_zeromq_sessions_are_bounded_start_once_and_end_with_their_lease() -> None:
+def test_zeromq_sessions_are_bounded_start_once_and_end_when_silent() -> None:
     scene, answers = Scene(sleeper("t")), list[Message]()
     limit = exec_sessions.MAX_SESSIONS_PER_PRINCIPAL
 
@@ -221,7 +221,7 @@ def test_an_executor_with_its_token_manages_nested_containers_in_its_own_contain
     assert [one.status for one in launches] == [403, 200, 202, 403]
     assert (call("GET_FLAGS").status, launch(scene, scene.principal_of("t"), "no-token").status) == (403, 403)
     wait = call("WAIT_NESTED_CONTAINER")
-    scene.sim.run(31)  # longer than a lease
+    scene.sim.run(31)  # longer than a session may be silent
     assert (wait.status, call("REMOVE_NESTED_CONTAINER").status) == (0, 500)
 
     assert scene.call("KILL_NESTED_CONTAINER", "alice", container_id=child(scene)).status == 200

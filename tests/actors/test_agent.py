@@ -112,7 +112,8 @@ def test_a_fresh_agent_keeps_its_registration_before_it_registers() -> None:
     identity = bench.disk["identity"]
     message = only(RegisterAgent, [m for _, m in bench.ctx.sent()])
     assert isinstance(identity, AgentIdentityRecord)
-    assert (message.registration, message.agent_id) == (identity.registration, "")
+    assert message.registration == identity.registration
+    assert message.agent_id == ""
     assert message.info.address == "tcp://10.0.0.9:5051/agent"
 
 
@@ -137,7 +138,9 @@ def test_registering_keeps_the_id_before_all_else_and_cancels_the_search() -> No
     assert isinstance(bench.ctx.effects[0], Persist)
     record = bench.disk["identity"]
     assert isinstance(record, AgentIdentityRecord)
-    assert (record.agent_id, record.cluster_id, record.term) == ("c-S1", "c", 3)
+    assert record.agent_id == "c-S1"
+    assert record.cluster_id == "c"
+    assert record.term == 3
     assert "register" not in bench.timers
     assert "ping" in bench.timers
 
@@ -219,7 +222,9 @@ def test_a_copied_work_directory_is_a_new_agent_that_says_nothing_of_the_others_
     assert "work_directory_copied" in copy.logged()
     assert list(copy.disk) == ["identity"]
     (new,) = copy.disk.values()
-    assert isinstance(new, AgentIdentityRecord) and (new.agent_id, new.location.hardware) == ("", "there")
+    assert isinstance(new, AgentIdentityRecord)
+    assert new.agent_id == ""
+    assert new.location.hardware == "there"
     sent = [m for _, m in copy.ctx.sent()]
     assert only(RecoverContainers, sent).container_ids == ()
     message = only(RegisterAgent, sent)
@@ -362,7 +367,8 @@ def test_a_registration_is_meant_for_one_term_and_says_what_was_true_in_it(bench
     assert late.term == 3
     refused = Refused("other-term", "", leader=M2, about="RegisterAgent", term=Term(5))
     again = only(RegisterAgent, bench.tell(M2, refused))
-    assert (again.term, again.attempt != late.attempt) == (5, True)
+    assert again.term == 5
+    assert again.attempt != late.attempt
     assert bench.tell(M2, refused) == []
 
     between = msgspec.structs.replace(registered(), attempt=again.attempt, term=Term(4))
@@ -384,7 +390,8 @@ def test_a_single_master_that_calls_itself_otherwise_than_we_do_is_found_after_e
         refused = Refused("other-term", "", leader=itself, about="RegisterAgent", term=Term(term))
         assert only(RegisterAgent, bench.tell(M1, refused)).term == term
         bench.tell(M1, msgspec.structs.replace(registered(), term=Term(term)))
-        assert (bench.agent.registration.connected, bench.agent.registration.master) == (True, M1)
+        assert bench.agent.registration.connected is True
+        assert bench.agent.registration.master == M1
 
 
 def test_a_master_with_a_stale_term_is_logged(bench: Bench) -> None:
@@ -505,10 +512,14 @@ def test_how_a_command_ends_is_told(bench: Bench, exited: ContainerExited, state
     messages = bench.port(msgspec.structs.replace(exited, container_id=container))
 
     status = only(Update, messages).status
-    assert (status.state, status.reason) == (state, reason)
+    assert status.state == state
+    assert status.reason == reason
     assert text in status.message
-    assert (status.exit_status, status.signal) == (exited.exit_status, exited.signal)
-    assert (status.source, status.container_id, status.agent_id) == (Source.AGENT, container, "c-S1")
+    assert status.exit_status == exited.exit_status
+    assert status.signal == exited.signal
+    assert status.source == Source.AGENT
+    assert status.container_id == container
+    assert status.agent_id == "c-S1"
 
 
 @pytest.mark.parametrize(
@@ -559,7 +570,8 @@ def test_too_many_tasks_are_dropped_with_a_clear_text(bench: Bench) -> None:
     messages = bench.tell(M1, run(*(command(f"t{n}") for n in range(5))))
 
     dropped = only(Update, messages).status
-    assert (dropped.task_id, dropped.reason) == ("t4", Reason.AGENT_FULL)
+    assert dropped.task_id == "t4"
+    assert dropped.reason == Reason.AGENT_FULL
     assert "4 tasks already (max_tasks)" in dropped.message
 
 
@@ -668,7 +680,8 @@ def test_a_task_killed_during_launch_never_runs_for_its_framework(bench: Bench) 
 def test_killing_an_unknown_task_is_answered_without_an_update_id(bench: Bench) -> None:
     update = only(Update, bench.tell(M1, kill("t")))
 
-    assert (update.status.state, update.status.reason) == (TaskState.DROPPED, Reason.EXECUTOR_TERMINATED)
+    assert update.status.state == TaskState.DROPPED
+    assert update.status.reason == Reason.EXECUTOR_TERMINATED
     assert update.status.update_id == ""
 
 
@@ -695,13 +708,15 @@ def test_a_removed_framework_ends_silently(bench: Bench) -> None:
     bench.port(ContainerExited(ended, 0))
 
     told, *orders = bench.tell(M1, ShutdownFramework(Term(3), F))
-    assert (recalled(told), orders) == (("ended", "FINISHED"), [KillContainer(live, 3_000)])
+    assert recalled(told) == ("ended", "FINISHED")
+    assert orders == [KillContainer(live, 3_000)]
     (pong,) = bench.tell(M1, Ping(Term(3)))
     assert isinstance(pong, Pong) and isinstance(told, RecalledTasks) and pong.reports == told.number == 1
     assert updates(bench.tell(M1, run(command("new")))) == [("new", "DROPPED", "FRAMEWORK_REMOVED")]
     pong, told, *orders = bench.port(ContainerExited(live, None, 15, killed=True))
     assert isinstance(pong, Pong) and not pong.leaving
-    assert (recalled(told), orders) == (("live", "KILLED"), [ForgetContainer(live)])
+    assert recalled(told) == ("live", "KILLED")
+    assert orders == [ForgetContainer(live)]
     assert bench.disk == before | bench.ended()
     assert [(task.task_id, task.state.value) for task in bench.agent.workload.ended] == [
         ("ended", "FINISHED"),
@@ -750,7 +765,8 @@ def test_an_executors_update_is_persisted_forwarded_and_acknowledged(bench: Benc
 
     assert updates(messages) == [("a", "RUNNING", "")]
     status = only(Update, messages).status
-    assert (status.source, status.executor_id) == (Source.EXECUTOR, "e")
+    assert status.source == Source.EXECUTOR
+    assert status.executor_id == "e"
     assert status.update_id not in ("", "n1")
     assert messages[-1] == ExecutorAcknowledged(TaskId("a"), "n1")
     assert bench.tell(EXECUTOR, news("a", TaskState.RUNNING, "n1")) == [ExecutorAcknowledged(TaskId("a"), "n1")]
@@ -910,7 +926,8 @@ def test_a_removed_framework_takes_its_executors_along(bench: Bench) -> None:
 
     assert bench.tell(M1, ShutdownFramework(Term(3), F)) == [ShutdownYourself(5_000)]
     told, *answers = bench.tell(EXECUTOR, news("a", TaskState.KILLED, "1"))
-    assert (recalled(told), answers) == (("a", "KILLED"), [ExecutorAcknowledged(TaskId("a"), "1")])
+    assert recalled(told) == ("a", "KILLED")
+    assert answers == [ExecutorAcknowledged(TaskId("a"), "1")]
     assert bench.port(ContainerExited(container, 0)) == [ForgetContainer(container), Pong(AgentId("c-S1"), reports=1)]
     assert bench.disk == before | bench.ended()
 
@@ -928,7 +945,8 @@ def test_a_restarted_agent_asks_for_its_containers_before_it_registers(bench: Be
     assert again.fire("recover") == [question]
     messages = again.port(ContainersRecovered((RecoveredContainer(container, True),)))
     report = only(RegisterAgent, messages)
-    assert (report.agent_id, report.cluster_id) == ("c-S1", "c")
+    assert report.agent_id == "c-S1"
+    assert report.cluster_id == "c"
     assert [(t.task_id, t.state.value) for t in report.tasks] == [("t", "RUNNING")]
     assert again.port(ContainersRecovered(())) == []
 
@@ -1135,7 +1153,8 @@ def test_only_its_frameworks_principal_writes_to_a_commands_input(
         assert only(Refused, answers).reason == reason
     else:
         asked = only(WriteFile, answers)
-        assert (asked.data, asked.container_id) == (b"x", launched)
+        assert asked.data == b"x"
+        assert asked.container_id == launched
         bench.port(FileData(asked.operation_id, 1, 1))
         assert bench.ctx.sent() == [(Address("peer:cli/framework"), FileData(OperationId("mine"), 1, 1))]
 
@@ -1159,7 +1178,10 @@ def test_use_is_measured_for_a_question_and_then_remembered_for_a_moment(bench: 
     answer = only(QueryResult, bench.port(ContainerUsage((usage,), asked.operation_id)))
 
     row = msgspec.json.decode(answer.rows[0])
-    assert (row["task_id"], row["name"], row["rss_bytes"], row["cpu_time_ms"]) == ("t", "job", 4_096, 30)
+    assert row["task_id"] == "t"
+    assert row["name"] == "job"
+    assert row["rss_bytes"] == 4_096
+    assert row["cpu_time_ms"] == 30
     assert bench.tell(M1, question) == [answer]
     bench.now_us += 2_000_000
     only(MeasureContainers, bench.tell(M1, question))
@@ -1175,7 +1197,8 @@ def test_completed_tasks_are_listed_in_pages(bench: Bench) -> None:
     found = only(QueryResult, bench.tell(M1, Query(OperationId(""), "completed", {"task_id": "b"})))
 
     assert [msgspec.json.decode(row)["task_id"] for row in first.rows + rest.rows] == ["a", "b", "c"]
-    assert (rest.next, len(found.rows)) == ("", 1)
+    assert rest.next == ""
+    assert len(found.rows) == 1
 
 
 @pytest.mark.parametrize(

@@ -81,7 +81,8 @@ def test_an_agent_that_launches_nothing_is_not_offered() -> None:
     assert world.master.offers.get(offer.offer_id)  # that keeps nobody from launching
     world.deliver("tcp://a:1/agent", Pong(agent_id, conditions=(WORN, FULL)))
     rescinded = world.one("peer:f/framework", Rescind)
-    assert (rescinded.offer_ids, rescinded.reason) == ((offer.offer_id,), "agent-not-ready")
+    assert rescinded.offer_ids == (offer.offer_id,)
+    assert rescinded.reason == "agent-not-ready"
     world.launch(framework, [offer], task("late"))
     assert [(one.task_id, one.state) for one in world.updates()] == [("late", TaskState.DROPPED)]
     world.advance(10_000)

@@ -56,7 +56,8 @@ def test_the_executor_repeats_its_registration_until_answered() -> None:
     effects = bench.get(REGISTERED)
     assert CancelTimer("register") in effects
     assert bench.executor.calls == [("on_registered",)]
-    assert (bench.executor.data, bench.executor.agent_id) == (b"hello", "c0-S1")
+    assert bench.executor.data == b"hello"
+    assert bench.executor.agent_id == "c0-S1"
     assert bench.timer("register") == []
 
 
@@ -82,7 +83,8 @@ def test_a_launch_reports_its_states_once_each() -> None:
     (told,) = sent(bench.launch("t1"))
 
     assert isinstance(told, ExecutorUpdate)
-    assert (told.status.task_id, told.status.state) == ("t1", TaskState.RUNNING)
+    assert told.status.task_id == "t1"
+    assert told.status.state == TaskState.RUNNING
     assert told.status.update_id == "e.c:e1"
     assert list(bench.executor.tasks) == ["t1"]
 

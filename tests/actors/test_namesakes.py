@@ -44,7 +44,9 @@ def test_a_reinstalled_host_is_cordoned_and_listed_once(away_s: int, drain: Drai
     sim.run(10)
 
     (row,) = rows(sim, "agents")
-    assert (row["agent_id"], row["mode"], row["cordon"]["reason"]) == (successor.agent_id, "cordoned", "bad memory")
+    assert row["agent_id"] == successor.agent_id
+    assert row["mode"] == "cordoned"
+    assert row["cordon"]["reason"] == "bad memory"
     assert sim.ledger() == []
     assert not [row for row in rows(sim, "problems") if row["kind"].startswith("agent-")]
 

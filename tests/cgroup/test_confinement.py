@@ -237,7 +237,8 @@ def test_symlink_in_an_image_does_not_lead_a_volume_out(launcher: Launcher, imag
     )
 
     code, text = launcher.run(plan, "ls /run/volume; touch /run/volume/x; touch /etc/one-file && echo written")
-    assert (code, text) == (0, "it\ntouch: /run/volume/x: Read-only file system\nwritten\n")
+    assert code == 0
+    assert text == "it\ntouch: /run/volume/x: Read-only file system\nwritten\n"
     behind = whole(image, volumes=(Volume(source=str(given), target="/up/x"),))
     assert launcher.run(behind, "ls /up/x") == (0, "it\n")
     assert list(outside.iterdir()) == []

@@ -153,7 +153,9 @@ def test_memory_hog_ends_with_the_limit_the_peak_and_the_biggest_process(bench: 
 
     exited = bench.expect(ContainerExited, A)
 
-    assert (exited.limitation, exited.signal, exited.killed) == ("memory", signal.SIGKILL, False)
+    assert exited.limitation == "memory"
+    assert exited.signal == signal.SIGKILL
+    assert exited.killed is False
     assert "memory limit of 64 MiB exceeded, peak 6" in exited.text
     assert "biggest process 'tail' (pid " in exited.text
     assert exited.statistics is not None
@@ -162,7 +164,9 @@ def test_memory_hog_ends_with_the_limit_the_peak_and_the_biggest_process(bench: 
     assert exited.statistics.cpu_time_ms > 0
     bench.send(MeasureContainers((B,), OperationId("m")))
     (usage,) = bench.expect(ContainerUsage).usages
-    assert (usage.memory_limit_bytes, usage.cpus_limit_milli, usage.oom_kills) == (64 * MIB, 0, 0)
+    assert usage.memory_limit_bytes == 64 * MIB
+    assert usage.cpus_limit_milli == 0
+    assert usage.oom_kills == 0
     assert usage.memory_peak_bytes > 0
 
 
@@ -230,7 +234,8 @@ def test_agent_that_was_killed_finds_containers_limits_and_causes(bench: LinuxBe
     bench.send(RecoverContainers((A, B)))
 
     found = {one.container_id: one for one in bench.expect(ContainersRecovered).containers}
-    assert (found[B].running, found[B].pid) == (True, pid)
+    assert found[B].running is True
+    assert found[B].pid == pid
     ended = found[A] if not found[A].running else bench.expect(ContainerExited, A)
     assert ended.limitation == "memory"
     assert "memory limit of 64 MiB exceeded" in ended.text
@@ -305,7 +310,8 @@ def test_pinned_containers_share_no_processor_with_anybody(bench: LinuxBench, ki
     bench.shell("c.000000000003", "true", pinned_cpus=1)
 
     failed = bench.expect(ContainerFailed, "c.000000000003")
-    assert (failed.reason, "1 processors wanted, 0 of 2 can be had" in failed.text) == ("processors", True)
+    assert failed.reason == "processors"
+    assert "1 processors wanted, 0 of 2 can be had" in failed.text
     bench.shell("d.000000000004", "grep Cpus_allowed_list /proc/self/status")
     assert bench.expect(ContainerExited, "d.000000000004").exit_status == 0
     assert (bench.sandbox("d.000000000004") / "stdout").read_text().split()[-1] == "1"
@@ -430,7 +436,8 @@ def test_the_command_chooses_what_is_killed_for_memory(
     bench.send(LaunchContainer(A, FrameworkId("c1-0001"), command, SMALL))
 
     exited = without_survived_limit(bench.expect(ContainerExited, A), command)
-    assert (exited.exit_status, exited.limitation) == (exit_status, limitation)
+    assert exited.exit_status == exit_status
+    assert exited.limitation == limitation
     assert "memory limit of 64 MiB exceeded" in exited.text
 
 
@@ -455,7 +462,8 @@ def test_a_session_is_killed_for_memory_before_its_larger_task_and_is_told(
     (bench.sandbox(task.name) / "go").touch()
 
     exited = bench.expect(ContainerExited, task.name)
-    assert (exited.limitation, exited.signal) == (limitation, None)
+    assert exited.limitation == limitation
+    assert exited.signal is None
     assert "so the kernel killed" in exited.text
 
 

@@ -108,9 +108,11 @@ def test_a_volume_cannot_be_filled_beyond_its_project_quota_until_it_is_grown(ex
         return subprocess.run(command, cwd=path, user=65534, check=False).returncode == 0
 
     assert not port._tend(TendVolume("limit", volume, 5 * MIB)).error
-    assert (fits(14), fits(16)) == (True, False)
+    assert fits(14) is True
+    assert fits(16) is False
     assert not port._tend(TendVolume("limit", volume, 20 * MIB)).error
-    assert (fits(29), fits(31)) == (True, False)
+    assert fits(29) is True
+    assert fits(31) is False
 
 
 def test_a_disk_image_has_project_quotas_and_is_mounted_again_after_a_reboot(tmp_path: Path) -> None:
@@ -123,7 +125,8 @@ def test_a_disk_image_has_project_quotas_and_is_mounted_again_after_a_reboot(tmp
 
     mount_image(tmp_path, 0)
 
-    assert ((tmp_path / "state").exists(), why_no_quotas(tmp_path)) == (True, "")
+    assert (tmp_path / "state").exists()
+    assert why_no_quotas(tmp_path) == ""
     subprocess.run(["umount", str(tmp_path)], check=True)
 
 

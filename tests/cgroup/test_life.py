@@ -56,7 +56,8 @@ def test_all_daemonized_descendants_are_killed(tree: CgroupTree, run: Run, kit: 
 
     assert cgroup.kill(kit.patience_s)
 
-    assert (cgroup.is_populated(), cgroup.pids()) == (False, ())
+    assert cgroup.is_populated() is False
+    assert cgroup.pids() == ()
     assert [pid for pid in pids if Path(f"/proc/{pid}/exe").exists()] == []
 
 
@@ -77,7 +78,10 @@ def test_ending_what_is_gone_is_no_error(tree: CgroupTree) -> None:
     cgroup.destroy()
     cgroup.signal_kill()
     assert cgroup.kill()
-    assert (cgroup.usage(), cgroup.pids(), cgroup.is_populated(), cgroup.exists()) == (None, (), False, False)
+    assert cgroup.usage() is None
+    assert cgroup.pids() == ()
+    assert cgroup.is_populated() is False
+    assert not cgroup.exists()
 
 
 def test_an_existing_cgroup_is_not_taken_over(tree: CgroupTree) -> None:
@@ -144,7 +148,9 @@ def test_leftovers_of_a_dead_agent_are_found_and_ended(tree: CgroupTree, run: Ru
     for name in ("empty", "left"):
         again.of(name).destroy(kit.patience_s)
     assert again.names() == ("kept",)
-    assert (left.exists(), empty.exists(), processes[0].poll()) == (False, False, None)
+    assert not left.exists()
+    assert not empty.exists()
+    assert processes[0].poll() is None
     assert again.of("kept").pids() == (processes[0].pid,)
 
 
@@ -282,7 +288,8 @@ def test_container_of_an_ordinary_user_cannot_leave_its_part(delegated: CgroupNo
 def test_root_of_the_machine_is_ours() -> None:
     found = find()
 
-    assert (found.own, found.missing) == (TOP, ()), "a test has moved this process away"
+    assert found.own == TOP, "a test has moved this process away"
+    assert found.missing == (), "a test has moved this process away"
     assert {"cpu", "memory", "pids", "io", "cpuset", "hugetlb"} <= set(found.controllers)
 
 

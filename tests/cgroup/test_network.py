@@ -187,8 +187,11 @@ def test_containers_reach_each_other_and_are_reached_by_their_ports_alone(bench:
     bench.send(ForgetContainer(client))
     bench.until_unpublished(31_002)
     # From the host, by any address of it.
-    assert [fetched("127.0.0.1", 31_000), fetched(HOST, 31_000), fetched(FIRST, 8081)] == ["one"] * 3
-    assert [fetched(HOST, 31_002), fetched(HOST, 8080)] == ["ConnectionRefusedError"] * 2
+    assert fetched("127.0.0.1", 31_000) == "one"
+    assert fetched(HOST, 31_000) == "one"
+    assert fetched(FIRST, 8081) == "one"
+    assert fetched(HOST, 31_002) == "ConnectionRefusedError"
+    assert fetched(HOST, 8080) == "ConnectionRefusedError"
     # From outside: what is published, and nothing else, even for one who knows the way.
     asked = f"{GET.format(20)}; get {HOST} 31000; get {HOST} 8081; {GET.format(1)}; get {FIRST} 8080"
     assert inside("outside", asked).split() == ["one", "nothing", "nothing"]
@@ -201,7 +204,8 @@ def test_containers_reach_each_other_and_are_reached_by_their_ports_alone(bench:
         client_socket.sendto(b"question", (HOST, 31_001))
         question, sender = service.recvfrom(100)
         service.sendto(b"answer", sender)
-        assert (question, client_socket.recvfrom(100)) == (b"question", (b"answer", (HOST, 31_001)))
+        assert question == b"question"
+        assert client_socket.recvfrom(100) == (b"answer", (HOST, 31_001))
 
     bench.end(server)
     bench.until(lambda: bench.left() == [], lambda: f"nothing is left: {bench.left()}")
@@ -228,9 +232,11 @@ def test_network_survives_its_agent_and_leftovers_go(bench: NetworkBench) -> Non
     bench.until(lambda: bench.links() == living, f"only what lives is left, of {orphan}: {bench.links()}")
     bench.until_unpublished(31_001)
 
-    assert [fetched(HOST, 31_000), fetched(HOST, 31_001)] == ["kept", "ConnectionRefusedError"]
+    assert fetched(HOST, 31_000) == "kept"
+    assert fetched(HOST, 31_001) == "ConnectionRefusedError"
     another = bench.serving("another", PortMapping(31_001, 8080))
-    assert [fetched(HOST, 31_000), fetched(HOST, 31_001)] == ["kept", "another"]
+    assert fetched(HOST, 31_000) == "kept"
+    assert fetched(HOST, 31_001) == "another"
     refused = bench.run("true", PortMapping(32_000, 8080))
     assert "'host_port' 32000 is not among the 'ports' resources" in bench.expect(ContainerFailed, refused).text
     bench.end(kept, another)
@@ -279,7 +285,9 @@ def test_teams_reach_only_their_own_containers_and_published_ports(bench: Networ
             client.sendto(b"question", (OUTSIDE, 9_000))
             _, sender = outside.recvfrom(99)
             outside.sendto(b"answer", sender)
-            assert (client.recv(99), sender[0], 32_768 <= sender[1] <= 60_999) == (b"answer", HOST, True)
+            assert client.recv(99) == b"answer"
+            assert sender[0] == HOST
+            assert 32_768 <= sender[1] <= 60_999
 
         # Servers such as NFS take a port below 1024 for root's. A team answers from one, but asks from none.
         low = stack.enter_context(socket_at("ma0123abcd-3", 700))

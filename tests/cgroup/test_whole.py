@@ -82,7 +82,8 @@ def test_one_host_uses_cgroups_and_tells_why_a_task_was_killed(
             app.run(["run", "--mem", "64", "--limit", "pids:30", "--shell", "--", f"{show}; {GROW}"])
 
         out, err = capfd.readouterr()
-        assert (ended.value.code, out) == (128 + signal.SIGKILL, "30\n"), f"{err}\n{one.logs()}"
+        assert ended.value.code == 128 + signal.SIGKILL, f"{err}\n{one.logs()}"
+        assert out == "30\n", f"{err}\n{one.logs()}"
         assert [row["reason"] for row in one.rows("tasks")] == ["CONTAINER_LIMITATION_MEMORY"]
     finally:
         one.close()
@@ -95,7 +96,8 @@ def test_limits_and_causes_reach_whoever_asked_for_them(cluster: Cluster) -> Non
     with its limits. Another one then runs out of memory, a third fills the disk, and their owners read why."""
     agent = cluster.start_agent()
     (row,) = cluster.rows("agents")
-    assert (row["isolation"], row["warning"]) == ("cgroups", "")
+    assert row["isolation"] == "cgroups"
+    assert row["warning"] == ""
     tree = TOP / tree_name(cluster.directory / "h1" / "agent")
     lasting = cluster.spawn_cli(
         *("run", "--cpus", "0.5", "--mem", "64", "--limit", "cpus:1;mem:96MiB;pids:50"),
@@ -119,7 +121,8 @@ def test_limits_and_causes_reach_whoever_asked_for_them(cluster: Cluster) -> Non
     assert cgroup.exists(), f"{cluster.rows('tasks')}\n{cluster.logs()}"
     assert (cgroup / "cgroup.procs").read_text().split()
     ended = next(row for row in cluster.rows("tasks") if row["name"].startswith("hog"))
-    assert (ended["state"], ended["reason"]) == ("FAILED", "CONTAINER_LIMITATION_MEMORY")
+    assert ended["state"] == "FAILED"
+    assert ended["reason"] == "CONTAINER_LIMITATION_MEMORY"
     assert "memory limit of 64 MiB exceeded, peak 6" in ended["message"]
     assert "biggest process 'tail'" in ended["message"]
 
@@ -127,7 +130,8 @@ def test_limits_and_causes_reach_whoever_asked_for_them(cluster: Cluster) -> Non
     filler = cluster.cli("run", "--mem", "64", "--name", "filler", "--shell", "--", fill)
     assert filler.status == 128 + signal.SIGKILL, f"{filler}\n{cluster.logs()}"
     ended = next(row for row in cluster.rows("tasks") if row["name"].startswith("filler"))
-    assert (ended["state"], ended["reason"]) == ("FAILED", "CONTAINER_LIMITATION_DISK")
+    assert ended["state"] == "FAILED"
+    assert ended["reason"] == "CONTAINER_LIMITATION_DISK"
     assert "nothing else here had written as much" in ended["message"]
     assert (cgroup / "cgroup.procs").read_text().split()
     lasting.signal(signal.SIGINT)
@@ -161,10 +165,13 @@ def test_ordinary_user_runs_an_agent_in_the_cgroup_that_was_delegated_to_it(clus
 
     assert hog.status == 128 + signal.SIGKILL, f"{hog}\n{cluster.logs()}"
     user, own, quota, pids = hog.out.splitlines()
-    assert (user, quota, pids) == (str(NOBODY), "50000 100000", "30")
+    assert user == str(NOBODY)
+    assert quota == "50000 100000"
+    assert pids == "30"
     assert own.startswith(f"/of-the-user/{tree_name(work_dir / 'agent')}/"), own
     ended = next(row for row in cluster.rows("tasks") if row["name"].startswith("rootless"))
-    assert (ended["state"], ended["reason"]) == ("FAILED", "CONTAINER_LIMITATION_MEMORY")
+    assert ended["state"] == "FAILED"
+    assert ended["reason"] == "CONTAINER_LIMITATION_MEMORY"
     assert "memory limit of 64 MiB exceeded" in ended["message"]
     agent.signal(signal.SIGTERM)
     agent.ended()

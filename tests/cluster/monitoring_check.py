@@ -113,7 +113,8 @@ def check_alert(cluster: Cluster, api: Callable[..., Any]) -> None:
     for alert in alerts:
         words, problem = alert["annotations"], problems[alert["labels"]["kind"]]
         print(alert["labels"], words)
-        assert (words["summary"], words["command"]) == (problem["title"], problem["command"])
+        assert words["summary"] == problem["title"]
+        assert words["command"] == problem["command"]
         assert words["description"] == f"{problem['text']} {problem['remedy']}"
 
 

@@ -81,7 +81,8 @@ def run_cell(laptop: Host, jupyter: Path) -> str:
     wait_until(lambda: http_status(laptop, "127.0.0.1:8888/api") == "200", "Jupyter answers", limit_s=120)
     result, user, hostname = laptop.run(f"{jupyter}/bin/python", "-c", CELL, limit_s=120).split()
     print(f"the cell printed {result}, as {user} on {hostname}", flush=True)
-    assert (result, user) == ("42", "nobody")
+    assert result == "42"
+    assert user == "nobody"
     return hostname
 
 

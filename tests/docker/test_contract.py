@@ -64,7 +64,8 @@ def test_output_arrives_whole_and_byte_for_byte(bench: ImageBench, is_agent_away
     exited = bench.recover_exit() if is_agent_away else bench.expect(ContainerExited, TASK)
 
     assert exited.exit_status == 3
-    assert (bench.output(), bench.output("stderr")) == (b"ready\n" + data, data)
+    assert bench.output() == b"ready\n" + data
+    assert bench.output("stderr") == data
 
 
 def test_output_goes_on_after_a_restart_of_the_agent(bench: ImageBench) -> None:

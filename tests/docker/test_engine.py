@@ -50,7 +50,8 @@ def test_a_container_that_the_engine_stopped_while_the_agent_was_away_is_lost(
     dockerd.start()
 
     exited = bench.recover_exit()
-    assert (exited.exit_status, exited.signal) == (None, None)
+    assert exited.exit_status is None
+    assert exited.signal is None
     assert bench.output() == b"ready\nsaved\n"
 
 
@@ -71,7 +72,8 @@ def test_docker_stop_loses_the_task(bench: EngineBench) -> None:
         client.stop(name_in_engine(bench))
 
     exited = bench.expect(ContainerExited, TASK)
-    assert (exited.exit_status, exited.text) == (None, "Docker Engine has stopped the container")
+    assert exited.exit_status is None
+    assert exited.text == "Docker Engine has stopped the container"
 
 
 @pytest.mark.parametrize("then", ["the task dies", "the task is killed", "the engine returns"])
@@ -86,7 +88,9 @@ def test_a_task_of_a_crashed_engine_ends(bench: EngineBench, dockerd: Dockerd, t
         dockerd.start()
 
     exited = bench.expect(ContainerExited, TASK)
-    assert (exited.exit_status, exited.signal, is_alive(pid)) == (None, None, False)
+    assert exited.exit_status is None
+    assert exited.signal is None
+    assert is_alive(pid) is False
 
 
 def test_with_live_restore_a_task_outlasts_the_engine(bench: EngineBench, dockerd: Dockerd) -> None:

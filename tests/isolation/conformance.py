@@ -234,8 +234,11 @@ def test_restarted_agent_finds_its_containers(bench: Bench, make_launch: Launch,
 
     recovered = {c.container_id: c for c in bench.expect(ContainersRecovered).containers}
     assert set(recovered) == {A, B}
-    assert (recovered[A].running, recovered[A].pid) == (True, pid)
-    assert (recovered[B].running, recovered[B].exit_status, recovered[B].killed) == (False, 1, False)
+    assert recovered[A].running is True
+    assert recovered[A].pid == pid
+    assert recovered[B].running is False
+    assert recovered[B].exit_status == 1
+    assert recovered[B].killed is False
     if is_updated:
         bench.send(UpdateContainer(A, Resources.of(cpus=1, mem=64)))
     bench.send(KillContainer(A, grace_ms=60_000))
@@ -277,7 +280,8 @@ def test_usage_tells_of_running_containers_only(bench: Bench, make_launch: Launc
     bench.send(MeasureContainers((A, B), OperationId("m")))
 
     usage = bench.expect(ContainerUsage)
-    assert (usage.operation_id, [u.container_id for u in usage.usages]) == ("m", [A])
+    assert usage.operation_id == "m"
+    assert [u.container_id for u in usage.usages] == [A]
     assert usage.usages[0].processes == 1 + getattr(bench, "helper_processes", 0)
     assert usage.usages[0].rss_bytes > 0
 

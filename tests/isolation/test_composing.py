@@ -73,7 +73,8 @@ def test_each_launch_goes_to_the_containerizer_of_its_kind(bench: ComposedBench)
     bench.expect(ContainerStarted, A)
     bench.expect(ContainerStarted, B)
 
-    assert ([*bench.survivors.containers], [*bench.second.containers]) == ([A], [B])
+    assert [*bench.survivors.containers] == [A]
+    assert [*bench.second.containers] == [B]
     bench.send(KillContainer(B, 1_000), KillContainer(A, 1_000))
     assert bench.expect(ContainerExited, A).signal == 15
     assert bench.expect(ContainerExited, B).signal == 15
@@ -105,7 +106,8 @@ def test_questions_to_all_are_answered_once(bench: ComposedBench) -> None:
 
     bench.send(KillContainer(B, 0))
     assert bench.expect(ContainerExited, B).signal == 9
-    assert (bench.both.is_live(A), bench.both.is_live(B)) == (True, False)
+    assert bench.both.is_live(A) is True
+    assert bench.both.is_live(B) is False
 
 
 def test_containers_go_past_the_one_that_makes_none() -> None:
@@ -115,7 +117,8 @@ def test_containers_go_past_the_one_that_makes_none() -> None:
     for container_id, command in ((A, SLEEP), (B, replace(SLEEP, container=ContainerSpec("app")))):
         both.on_message(AGENT, "", Principal("local"), launch(container_id, command))
 
-    assert ([*plain.containers], [*made.containers]) == ([A], [B])
+    assert [*plain.containers] == [A]
+    assert [*made.containers] == [B]
 
 
 @pytest.mark.parametrize("kinds", [("process", "docker"), ("linux", "docker"), ("linux", "other")])
@@ -155,7 +158,8 @@ def test_docker_is_made_where_an_engine_answers(tmp_path: Path, monkeypatch: pyt
 
     made = containerizers.find("docker")(config)
     assert isinstance(made, DockerContainerizer)
-    assert (made._options.pids_limit, made._options.volume_roots) == (7, ("/srv",))
+    assert made._options.pids_limit == 7
+    assert made._options.volume_roots == ("/srv",)
 
 
 def test_orders_of_strangers_are_refused(bench: ComposedBench) -> None:

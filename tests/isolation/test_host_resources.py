@@ -92,7 +92,8 @@ def test_a_host_that_cannot_be_measured_raises_nothing(monkeypatch: pytest.Monke
 
     found = measure(tmp_path)
 
-    assert (found.mem_bytes, found.disk_bytes) == (None, None)
+    assert found.mem_bytes is None
+    assert found.disk_bytes is None
     assert detect(Resources(), found).resources.mem_bytes() == GB
 
 

@@ -24,7 +24,8 @@ def test_all_pages_of_a_listing_share_one_scan_and_a_new_listing_sees_new_files(
             page, after = list_directory(str(tmp_path), "", 5, after)
             entries += page
 
-    assert ([entry.name for entry in entries], scandir.call_count) == (names, 1)
+    assert [entry.name for entry in entries] == names
+    assert scandir.call_count == 1
 
 
 def test_large_sandboxes_share_a_budget_and_delay_no_small_one() -> None:

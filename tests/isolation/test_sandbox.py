@@ -68,7 +68,8 @@ def test_paths(tmp_path: Path, path: str, kind: str) -> None:
 
     found = inspect_path(tmp_path, InspectPath(1, FrameworkId("f"), ContainerId("c"), path, 0, 100))
 
-    assert (found.kind, found.data) == (kind, b"own" if kind == "file" else b"")
+    assert found.kind == kind
+    assert found.data == (b"own" if kind == "file" else b"")
     assert [entry.name for entry in found.entries] == ([] if path else ["fifo", "inner", "out", "\ufffd"])
 
 

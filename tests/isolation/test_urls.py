@@ -113,7 +113,8 @@ def test_certificates_are_verified_alike_whatever_pythons_default_is(monkeypatch
     context = make_tls_context()
 
     assert ssl.VERIFY_X509_STRICT not in context.verify_flags
-    assert (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, True)
+    assert context.verify_mode == ssl.CERT_REQUIRED
+    assert context.check_hostname is True
 
 
 @pytest.mark.parametrize("ending", ["aborted before the answer", "body unread", "body read"])

@@ -12,7 +12,9 @@ def test_waits_double_up_to_the_longest_and_begin_anew() -> None:
 
     assert [waits.next() for _ in range(5)] == [2, 4, 8, 9, 9]
     waits.reset()
-    assert (waits.wait, waits.next(), waits.next()) == (2, 2, 4)
+    assert waits.wait == 2
+    assert waits.next() == 2
+    assert waits.next() == 4
 
 
 def test_failures_that_were_counted_elsewhere_are_made_up_for() -> None:
@@ -41,7 +43,8 @@ def test_what_is_settled_is_not_asked_for_again() -> None:
 
     assert repeats.due(SECOND) == ["a", "c"]
     repeats.clear()
-    assert (repeats.due(10 * SECOND), len(repeats)) == ([], 0)
+    assert repeats.due(10 * SECOND) == []
+    assert len(repeats) == 0
 
 
 def test_asking_anew_begins_with_the_first_pause() -> None:

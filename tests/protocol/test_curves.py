@@ -33,11 +33,14 @@ def test_a_long_life_fits_into_even_points_that_keep_a_spike(spike_s: int) -> No
         curve = add_sample(curve, sample(time_s, **use), output_bytes=time_s)
 
     longest_ms = max(later.end_ms - earlier.end_ms for earlier, later in pairwise(curve.points))
-    assert (len(curve.points), curve.duration_ms) == (MAX_POINTS, 2_000_000)
+    assert len(curve.points) == MAX_POINTS
+    assert curve.duration_ms == 2_000_000
     assert longest_ms <= 2 * curve.duration_ms / MAX_POINTS
 
     (spike,) = (point for point in curve.points if point.memory_bytes > 1)
-    assert (spike.memory_bytes, spike.cpus_milli, spike.gpu_percent) == (900, 4_000, 80)
+    assert spike.memory_bytes == 900
+    assert spike.cpus_milli == 4_000
+    assert spike.gpu_percent == 80
     assert 0 <= spike.end_ms - spike_s * 1_000 < longest_ms
 
 

@@ -118,7 +118,8 @@ class Transfers(RuleBasedStateMachine):
         link.bytes_per_s = 1_000 * MBIT
         link.run(max(0, link.free_s - link.now_s) + 1_000)
         assert sum(link.received_bytes.values()) == link.wanted_bytes
-        assert (link.flow.is_idle, link.flow.open_bytes) == (True, 0)
+        assert link.flow.is_idle is True
+        assert link.flow.open_bytes == 0
         assert self.has_faults or link.sent_bytes == link.wanted_bytes, "a slow link alone causes no repeat"
 
 

@@ -160,7 +160,8 @@ def test_the_master_goes_on_and_answers_follow_the_sync_in_order(
             process.propose("second")
             process.runtime.post("master", WhoLeads())
             await until(lambda: WhoLeads() in process.heard)
-            assert (process.committed(), process.port.replica.journal.last_index) == ([], last_index)
+            assert process.committed() == []
+            assert process.port.replica.journal.last_index == last_index
 
             process.errors += errors
             process.gate.set()

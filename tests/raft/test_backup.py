@@ -116,7 +116,8 @@ def test_the_file_says_what_it_is_and_has_a_record_a_line() -> None:
         '"exported_us":9,"records":['
     )
     assert lines[1] == '{"t":"ClusterRecord","cluster_id":"c","next_agent":2,"next_framework":2,"key_fingerprint":"k"},'
-    assert (len(lines), lines[-1]) == (len(ALL) + 2, "]}")
+    assert len(lines) == len(ALL) + 2
+    assert lines[-1] == "]}"
 
 
 GOOD = encode_backup(ALL, 7, 3, 9)

@@ -10,23 +10,31 @@ from mesos_actor.testing import cluster
 HOUR_US = 3_600_000_000
 
 
+def test_no_offset_is_known_before_an_answer() -> None:
+    offset = ClockOffset()
+    assert offset.ahead_us is None
+    assert offset.apart_us == 0
+
+
 def test_the_quickest_answer_is_believed_until_it_is_old() -> None:
     offset = ClockOffset()
-    assert (offset.ahead_us, offset.apart_us) == (None, 0)
     offset.answered(0, HOUR_US + 4_000_000, 4_000_000)  # half of the 4 s, at most, it was on its way
-    assert (offset.ahead_us, offset.apart_us) == (HOUR_US + 2_000_000, HOUR_US + 2_000_000)
+    assert offset.ahead_us == HOUR_US + 2_000_000
+    assert offset.apart_us == HOUR_US + 2_000_000
     offset.answered(10, HOUR_US + 15, 20)
     for _ in range(WINDOW):
         offset.answered(0, 5, 1_000)
         assert offset.ahead_us == HOUR_US
     offset.answered(0, 1_000, 1_000)
-    assert (offset.ahead_us, offset.apart_us) == (500, 0)
+    assert offset.ahead_us == 500
+    assert offset.apart_us == 0
 
 
 def test_a_slow_answer_alone_is_no_proof() -> None:
     offset = ClockOffset()
     offset.answered(0, 3 * APART_US, 4 * APART_US)
-    assert (offset.ahead_us, offset.apart_us) == (APART_US, 0)
+    assert offset.ahead_us == APART_US
+    assert offset.apart_us == 0
 
 
 @pytest.mark.parametrize("off_s", [-7_200, 5])

@@ -36,7 +36,8 @@ def test_a_new_submission_replaces_only_one_that_is_incomplete(chunks: int, expe
 
     second = done(apply(new, service("web", "second")))
 
-    assert (second.framework_id, second.job.digest) == (first.framework_id, expected)
+    assert second.framework_id == first.framework_id
+    assert second.job.digest == expected
 
 
 @pytest.mark.parametrize(

@@ -381,7 +381,9 @@ def test_r11_pysyncobj_opens_no_socket_and_no_file() -> None:
     core = lone.replica.engine._core
     assert type(lone.replica.engine._core._SyncObj__transport).__name__ == "_Votes"
     conf = core.__dict__["_SyncObj__conf"]
-    assert (conf.journalFile, conf.fullDumpFile, conf.dynamicMembershipChange) == (None, None, False)
+    assert conf.journalFile is None
+    assert conf.fullDumpFile is None
+    assert conf.dynamicMembershipChange is False
     assert lone.replica.engine._core._SyncObj__raftLog is lone.replica.journal
     assert not conf.autoTick
 
@@ -742,7 +744,8 @@ def test_l4_a_snapshot_never_reaches_beyond_what_is_applied() -> None:
     lone.hear("b", lone.append("b", 1, (2, 1), [entry(index, 1, index) for index in range(3, 20)], commit=5))
     lone.settle()
     lone.replica.take_snapshot(0)
-    assert (lone.replica.snapshot_index, lone.replica.journal.first_index) == (5, 5)
+    assert lone.replica.snapshot_index == 5
+    assert lone.replica.journal.first_index == 5
     lone.hear("c", lone.append("c", 2, (6, 1), [entry(7, 2)], commit=6))
     lone.settle()
     assert lone.replica.journal.last_index == 7

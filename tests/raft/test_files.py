@@ -51,7 +51,8 @@ def test_files_come_back(reopen: Open) -> None:
 
     assert seen_at_once == b"abcd"
     assert again.names() == ["identity", "log-1"]
-    assert (again.read("log-1"), again.read("identity")) == (b"abcd", b"new")
+    assert again.read("log-1") == b"abcd"
+    assert again.read("identity") == b"new"
 
 
 def test_a_truncated_file_goes_on_where_it_was_cut(reopen: Open) -> None:
@@ -225,7 +226,8 @@ def test_a_short_write_is_continued(directory: DirectoryFiles, monkeypatch: pyte
     directory.append("log-1", b"0123456789")
     directory.replace("identity", b"abcdefg")
 
-    assert (directory.read("log-1"), directory.read("identity")) == (b"0123456789", b"abcdefg")
+    assert directory.read("log-1") == b"0123456789"
+    assert directory.read("identity") == b"abcdefg"
 
 
 def _failing(monkeypatch: pytest.MonkeyPatch, function: str, error: int, let_through: int = 0) -> None:
@@ -354,7 +356,8 @@ def test_a_disk_that_is_full_in_the_sync_keeps_nothing_of_it(
     _failing(monkeypatch, "fdatasync", error)
     with pytest.raises(DiskFull, match="free some space"):
         directory.sync()
-    assert ({name: directory.read(name) for name in directory.names()}, asked) == ({"log-1": b"safe"}, [1])
+    assert {name: directory.read(name) for name in directory.names()} == {"log-1": b"safe"}
+    assert asked == [1]
     with pytest.raises(DiskFull, match="free some space"):
         directory.append("log-1", b"late")  # it is not known yet whether a crash brings back what was cut off
     monkeypatch.undo()
@@ -363,7 +366,8 @@ def test_a_disk_that_is_full_in_the_sync_keeps_nothing_of_it(
     directory.append("log-2", b"new")
     assert calls == ["fdatasync log-1", "fsync registry"]
     directory.sync()
-    assert (directory.read("log-1"), directory.read("log-2")) == (b"safelate", b"new")
+    assert directory.read("log-1") == b"safelate"
+    assert directory.read("log-2") == b"new"
     directory.close()
 
 
@@ -379,7 +383,8 @@ def test_a_full_disk_is_given_room_from_the_reserve(tmp_path: Path, monkeypatch:
     _failing(monkeypatch, "write", errno.EDQUOT)
     directory.append("log-1", b"kept")
 
-    assert (directory.read("log-1"), asked) == (b"kept", [1])
+    assert directory.read("log-1") == b"kept"
+    assert asked == [1]
     directory.close()
 
 
@@ -414,7 +419,9 @@ def test_a_crash_takes_what_was_not_synced() -> None:
     assert files.unsynced_bytes() == {"a": 4, "b": 4}
     files.crash()
 
-    assert (files.names(), files.read("a"), files.unsynced_bytes()) == (["a"], b"safe", {})
+    assert files.names() == ["a"]
+    assert files.read("a") == b"safe"
+    assert files.unsynced_bytes() == {}
 
 
 def test_a_crash_may_leave_a_piece_of_it() -> None:
@@ -426,7 +433,8 @@ def test_a_crash_may_leave_a_piece_of_it() -> None:
     files.crash({"a": 1, "b": 0}, torn={"b": b"\0\0"})
     files.crash()
 
-    assert (files.read("a"), files.read("b")) == (b"safel", b"\0\0")
+    assert files.read("a") == b"safel"
+    assert files.read("b") == b"\0\0"
 
 
 @given(seed=st.integers(0, 99))
@@ -506,7 +514,8 @@ def test_a_memory_that_is_full_in_the_sync_keeps_nothing_of_it() -> None:
     files.append("log-2", b"new")
     with pytest.raises(DiskFull, match="free some space"):
         files.sync()
-    assert (files.names(), files.read("log-1")) == (["log-1"], b"safe")
+    assert files.names() == ["log-1"]
+    assert files.read("log-1") == b"safe"
     files.sync()  # there is nothing that needs room
 
 

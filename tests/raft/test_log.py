@@ -52,8 +52,13 @@ def test_a_new_log_has_its_base_only() -> None:
     _, journal = begun()
 
     assert everything(journal) == ([(b"", 1, 0)], 0, None)
-    assert (journal.first_index, journal.last_index, journal.last_term, len(journal)) == (1, 1, 0, 1)
-    assert (journal.dirty, journal.getRaftCommitIndex(), journal.size_bytes) == (False, 1, HEADER_BYTES)
+    assert journal.first_index == 1
+    assert journal.last_index == 1
+    assert journal.last_term == 0
+    assert len(journal) == 1
+    assert journal.dirty is False
+    assert journal.getRaftCommitIndex() == 1
+    assert journal.size_bytes == HEADER_BYTES
 
 
 def test_what_was_synced_comes_back() -> None:
@@ -204,7 +209,8 @@ def test_a_term_and_a_vote_are_never_taken_back() -> None:
             journal.setCurrentTerm(term, vote)
     journal.setCurrentTerm(5, None)
 
-    assert (journal.getCurrentTerm(), journal.getVotedForNodeId()) == (5, None)
+    assert journal.getCurrentTerm() == 5
+    assert journal.getVotedForNodeId() is None
 
 
 @pytest.mark.parametrize("at_sync", [False, True])
@@ -231,7 +237,8 @@ def test_what_a_full_disk_had_no_room_for_is_written_when_it_has(segment_bytes: 
     again = Journal.open(files, ME, segment_bytes)
 
     assert again[:] == journal[:]
-    assert (again.last_index, again.cut_bytes) == (5, 0)
+    assert again.last_index == 5
+    assert again.cut_bytes == 0
 
 
 @pytest.mark.parametrize("at_sync", [False, True])
@@ -260,7 +267,8 @@ def test_trimming_removes_whole_files_and_keeps_some_entries() -> None:
     again = Journal.open(files, ME, 1024)
 
     assert journal[0] == (b"", 70, 1)
-    assert (journal.first_index, journal.last_index) == (70, 101)
+    assert journal.first_index == 70
+    assert journal.last_index == 101
     assert 1 < len(files.names()) < before
     assert 50 < again.first_index <= 70
     assert again[70 - again.first_index + 1 :] == journal[1:]
@@ -408,7 +416,8 @@ def test_a_torn_record_is_cut_off_for_good() -> None:
     again = Journal.open(files, ME)
     files.crash()
 
-    assert (everything(again), again.cut_bytes) == (everything(journal), 115)
+    assert everything(again) == everything(journal)
+    assert again.cut_bytes == 115
     assert len(files.read(FIRST)) == size
 
 
@@ -422,7 +431,8 @@ def test_a_segment_that_a_crash_kept_from_beginning_is_begun_again(size_bytes: i
     again = Journal.open(files, ME, 1024)
 
     assert len(files.read(following)) == HEADER_BYTES
-    assert (everything(again), again.cut_bytes) == (everything(journal), size_bytes)
+    assert everything(again) == everything(journal)
+    assert again.cut_bytes == size_bytes
     assert everything(Journal.open(files, ME, 1024)) == everything(journal)
 
 
@@ -612,7 +622,9 @@ def _outcome(files: MemoryFiles, expected: list[Entry], name: str, offset: int, 
         assert name in str(error) and "--replace" in str(error)
         return "refused"
     else:
-        assert (again[:], again.getCurrentTerm(), again.getVotedForNodeId()) == (expected, 1, ME.member)
+        assert again[:] == expected
+        assert again.getCurrentTerm() == 1
+        assert again.getVotedForNodeId() == ME.member
         assert 0 < again.cut_bytes < 20
         return "cut"
     finally:

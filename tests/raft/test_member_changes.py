@@ -49,7 +49,8 @@ def test_a_master_that_only_waits_changes_nothing() -> None:
     joined(group, "d")
     last_index = group.up["a"].journal.last_index
     group.run(5)
-    assert (group.up["d"].state, group.up["a"].journal.last_index) == ("joining", last_index)
+    assert group.up["d"].state == "joining"
+    assert group.up["a"].journal.last_index == last_index
     assert list(group.up["a"].leadership.changes.joining(group.now_s)) == ["d"]
 
 
@@ -60,7 +61,8 @@ def test_a_dead_master_is_removed_and_is_told_when_it_returns() -> None:
     term = group.leader.engine.term
     assert not group.leader.members.counts("c", group.start("c").members.identity.storage_id)
     group.until(lambda: group.up["c"].members.identity.removed)
-    assert (group.leader.name, group.leader.engine.term) == ("a", term)
+    assert group.leader.name == "a"
+    assert group.leader.engine.term == term
 
 
 def test_a_new_master_takes_the_address_of_a_removed_one() -> None:

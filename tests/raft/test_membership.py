@@ -812,7 +812,8 @@ def test_disks_of_before_the_restore_are_refused(tmp_path: Path) -> None:
     with pytest.raises(StorageError, match="was replaced; its directory must not be used again"):
         group.run(5)
     group.crash("c")
-    assert (group.leader.name, group.leader.engine.term) == (leader, term)
+    assert group.leader.name == leader
+    assert group.leader.engine.term == term
     assert any("master c speaks with another disk" in text for _, text in group.warnings)
     group.crash("b" if leader == "a" else "a")
     operation = group.submit(leader, 9)
@@ -870,7 +871,8 @@ def test_a_log_that_a_snapshot_has_made_void_is_not_exported(tmp_path: Path, ent
 
     exported, _ = export_directory(path, 0)
 
-    assert (exported.term, exported.index) == (7, 50)
+    assert exported.term == 7
+    assert exported.index == 50
     assert [record.weight_milli for record in exported.records if isinstance(record, WeightRecord)] == [42]
 
 

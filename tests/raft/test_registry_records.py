@@ -275,7 +275,10 @@ def test_a_frameworks_deadline_and_end() -> None:
 
     assert (lambda r: (r.info, r.deadline_us))(done(apply(s, UpdateFramework(F0, CHANGED, 7)))) == (CHANGED, 7)
     ended = done(apply(s, RemoveFramework(F0, 8, "failed: é" + "x" * 2_000)))
-    assert (ended.removed, ended.deadline_us, ended.since_us, len(ended.outcome.encode())) == (True, 0, 8, 1_024)
+    assert ended.removed is True
+    assert ended.deadline_us == 0
+    assert ended.since_us == 8
+    assert len(ended.outcome.encode()) == 1_024
     assert ended == done(apply(s, RemoveFramework(F0, 9)))
     assert denied(apply(s, UpdateFramework(F0, FRAMEWORK)))[0] == "removed"
 
@@ -367,7 +370,8 @@ def test_collection_forgets_old_inactive_records() -> None:
     apply(s, RemoveFramework(F0, 5))
 
     assert Applied((), ("agent/c-S0", "framework/c-0000")) == apply(s, CollectRecords(6))
-    assert (len(s.agents), len(s.frameworks)) == (2, 2)
+    assert len(s.agents) == 2
+    assert len(s.frameworks) == 2
 
 
 AGENTS = st.sampled_from([AgentId(f"c-S{n}") for n in range(3)])
@@ -423,12 +427,10 @@ def test_what_is_kept_is_the_state_and_a_repeat_changes_nothing(commands: list[A
         apply(s, command)
         assert after == s.records()
     again = RegistryState.load(kept.values(), 2, 2)
-    assert (s.records(), s.live_frameworks, s.by_registration, s.by_operation) == (
-        again.records(),
-        again.live_frameworks,
-        again.by_registration,
-        again.by_operation,
-    )
+    assert s.records() == again.records()
+    assert s.live_frameworks == again.live_frameworks
+    assert s.by_registration == again.by_registration
+    assert s.by_operation == again.by_operation
 
 
 def test_a_full_state_admits_nothing_new_and_forgets_all_the_same() -> None:
@@ -443,7 +445,8 @@ def test_a_full_state_admits_nothing_new_and_forgets_all_the_same() -> None:
     assert 3_800 < before <= 4_000
     for command in (AdmitAgent(RENTED, "r", 1), SetWeight(Role("r" * 200), 5)):
         reason, text = denied(apply(new, command))
-        assert (reason, text.split(";")[0]) == ("full", f"The registry holds {before} bytes, which is its limit")
+        assert reason == "full"
+        assert text.split(";")[0] == f"The registry holds {before} bytes, which is its limit"
     for number in range(admitted):
         assert isinstance(apply(new, MarkUnreachable(AgentId(f"c-S{number}"), 2)), Applied)
     assert isinstance(apply(new, CollectRecords(10**18)), Applied)
@@ -516,7 +519,8 @@ def test_removed_frameworks_go_first_and_those_of_whoever_has_most() -> None:
     while isinstance(apply(s, AdmitAgent(INFO, f"r{agents}", 3)), Applied):
         agents += 1
 
-    assert (s.accounts.size_bytes, s.size_bytes > 19_800) == (0, True)
+    assert s.accounts.size_bytes == 0
+    assert s.size_bytes > 19_800
 
 
 def test_a_known_agent_finds_room_when_nobody_else_does() -> None:
@@ -552,7 +556,8 @@ def test_oversized_values_are_refused(command: Any, field: str) -> None:
 
     reason, text = denied(apply(s, command))
 
-    assert (reason, text[: len(field)]) == ("invalid", field)
+    assert reason == "invalid"
+    assert text[: len(field)] == field
     assert len(text) < 200
 
 
@@ -593,7 +598,8 @@ def test_accounts_add_up_whatever_happens(commands: list[Any], version: int) -> 
         sizes = [len(msgspec.msgpack.encode(r)) for r in s.records() if not isinstance(r, MemberRecord | ClusterRecord)]
         frameworks = [len(msgspec.msgpack.encode(r)) for r in s.frameworks.values()]
         accounts = s.accounts.of.values()
-        assert (sum(sizes), sum(frameworks)) == (s.size_bytes, s.accounts.size_bytes)
+        assert sum(sizes) == s.size_bytes
+        assert sum(frameworks) == s.accounts.size_bytes
         assert sum(account.size_bytes for account in accounts) == s.accounts.size_bytes
         assert sum(account.live for account in accounts) == s.live_frameworks
         assert sum(len(account.removed) for account in accounts) == len(s.frameworks) - s.live_frameworks
@@ -650,7 +656,9 @@ def test_passed_variables_have_limits_of_their_own(monkeypatch: pytest.MonkeyPat
         commands = (SetSecret(f"*/{prefix}{owner}{at}", bytes(1 << 14), owner) for at in range(9))
         return sum(isinstance(apply(s, command), Applied) for command in commands)
 
-    assert [count_accepted(ALICE, PREFIX), count_accepted(BOB, PREFIX), count_accepted(ALICE, "")] == [4, 2, 1]
+    assert count_accepted(ALICE, PREFIX) == 4
+    assert count_accepted(BOB, PREFIX) == 2
+    assert count_accepted(ALICE, "") == 1
     apply(s, SetSecret(f"*/{PREFIX}{ALICE}0", b""))
     assert count_accepted(BOB, PREFIX + "more") == 1
     assert RegistryState.load(s.records()).passed_bytes == s.passed_bytes

@@ -25,21 +25,26 @@ class Clock:
 
 def test_with_little_room_only_new_work_is_refused() -> None:
     room = DiskStatus(lambda: Clock.now_us)
-    assert (room.refusal(NEW), room.condition) == ("", "")
+    assert room.refusal(NEW) == ""
+    assert room.condition == ""
 
-    assert [room.record_space(FULL), room.record_space(FULL)] == [True, False]
+    assert room.record_space(FULL) is True
+    assert room.record_space(FULL) is False
     assert "takes nothing new: the disk of /w is full" in room.refusal(NEW)
     assert room.refusal(OLD) == ""
-    assert (room.condition, room.since_us) == (FULL.text, 1_000)
+    assert room.condition == FULL.text
+    assert room.since_us == 1_000
     assert not room.record_space(DiskSpace(20, 0))
-    assert (room.refusal(NEW), room.condition) == ("", "")
+    assert room.refusal(NEW) == ""
+    assert room.condition == ""
 
 
 def test_a_full_disk_refuses_all_writes_and_later_gives_up_leadership() -> None:
     clock = Clock()
     room = DiskStatus(lambda: clock.now_us)
 
-    assert [room.record_failure("/w: the disk is full"), room.record_failure("/w: it is read-only")] == [True, False]
+    assert room.record_failure("/w: the disk is full") is True
+    assert room.record_failure("/w: it is read-only") is False
     assert room.refusal(OLD) == "This master can keep nothing now: /w: it is read-only"
     assert room.condition == "nothing can be kept: /w: it is read-only"
     assert not room.must_step_down()
@@ -60,10 +65,12 @@ def test_a_read_only_disk_takes_nothing_and_who_leads_others_hands_over(leads: b
     assert room.refusal(OLD) == ""
     room.on_disk(ReportCondition("disk-read-only", "/w: it is read-only"), replica, lambda *_, **__: None)
     assert room.refusal(OLD) == "This master can keep nothing now: /w: it is read-only"
-    assert (room.condition, room.since_us) == ("nothing can be kept: /w: it is read-only", 1_000)
+    assert room.condition == "nothing can be kept: /w: it is read-only"
+    assert room.since_us == 1_000
     assert len(asked) == (leads and bool(others))
     room.on_disk(ReportCondition("disk-read-only"), replica, lambda *_, **__: None)
-    assert (room.refusal(NEW), room.condition) == ("", "")
+    assert room.refusal(NEW) == ""
+    assert room.condition == ""
 
 
 @pytest.mark.parametrize(

@@ -48,7 +48,9 @@ def test_a_snapshot_has_the_state_of_its_first_step() -> None:
     assert finish(writer)
     snapshot, _ = SnapshotStore(group.files["b"]).load()
     assert snapshot is not None
-    assert (snapshot.index, replica.journal.first_index, decode_image(snapshot.state)) == (index, index, image)
+    assert snapshot.index == index
+    assert replica.journal.first_index == index
+    assert decode_image(snapshot.state) == image
 
 
 @pytest.mark.slow

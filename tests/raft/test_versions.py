@@ -44,7 +44,8 @@ def test_newer_rules_begin_when_the_last_master_knows_them() -> None:
     group.heal()
     group.run(1)
 
-    assert [*versions, group.up["a"].members.version] == [BASE_VERSION, BASE_VERSION, NEXT_VERSION]
+    assert list(versions) == [BASE_VERSION, BASE_VERSION]
+    assert group.up["a"].members.version == NEXT_VERSION
 
 
 def test_a_master_that_was_not_heard_of_may_be_of_the_previous_release() -> None:

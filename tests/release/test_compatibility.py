@@ -76,7 +76,8 @@ def test_job_files_and_settings_are_accepted() -> None:
         for data in jobs[kind]:
             read(as_read(data))
     settings = load_config({}, {}, FROZEN / "settings.toml")
-    assert (len(settings.masters), settings.master.offer_timeout_ms) == (3, 30_000)
+    assert len(settings.masters) == 3
+    assert settings.master.offer_timeout_ms == 30_000
     assert "max_registry_version counts as 8" in settings.retirement_warnings()[0]
 
 

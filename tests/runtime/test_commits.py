@@ -128,7 +128,8 @@ def test_a_stalled_sync_holds_only_dependent_sends_and_the_rest_share_one_commit
             assert bench.sent == {"a": [], "b": [5]}
             bench.gate.set()
             await bench.until_sent(5)
-            assert (bench.sent["a"], bench.syncs) == ([1, 2, 3, 4], 2)
+            assert bench.sent["a"] == [1, 2, 3, 4]
+            assert bench.syncs == 2
 
     asyncio.run(scenario())
 
@@ -210,7 +211,8 @@ def test_a_restart_or_a_stop_during_a_sync_loses_nothing(bench: Bench, restart: 
                 assert bench.recovered == {"1", "2"}
             bench.gate.set()
             await bench.runtime.stop(drain_s=0)
-        assert (bench.sent["a"], bench.durable) == ([1], {("a", "1"), ("a", "2")})
+        assert bench.sent["a"] == [1]
+        assert bench.durable == {("a", "1"), ("a", "2")}
 
     asyncio.run(scenario())
 
@@ -244,7 +246,8 @@ def test_without_a_thread_the_loop_also_makes_slow_syncs(tmp_path: Path, monkeyp
             await bench.do("a", "persist send")
 
     asyncio.run(scenario())
-    assert (bench.sent["a"], bench.threads) == ([1], [threading.current_thread()])
+    assert bench.sent["a"] == [1]
+    assert bench.threads == [threading.current_thread()]
 
 
 def test_the_loop_waits_for_the_sync_once_both_groups_together_hold_too_much(

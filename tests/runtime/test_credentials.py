@@ -82,9 +82,11 @@ def test_programs_follow_the_current_context_and_the_trial_cluster_stays_reachab
         (context_dir(name) / "cluster.pub").write_text(public)
         store_masters(context_dir(name), [master])
     use_context("a")
-    assert [chosen(), chosen("127.0.0.1:7")] == [("10.0.0.1:5050", "a"), ("127.0.0.1:7", "a")]
+    assert chosen() == ("10.0.0.1:5050", "a")
+    assert chosen("127.0.0.1:7") == ("127.0.0.1:7", "a")
     user_key()
-    assert [chosen("10.0.0.1"), chosen("127.0.0.1:7")] == [("10.0.0.1:5050", "a"), ("127.0.0.1:7", "keys")]
+    assert chosen("10.0.0.1") == ("10.0.0.1:5050", "a")
+    assert chosen("127.0.0.1:7") == ("127.0.0.1:7", "keys")
 
     for name, expected in (("b", ("10.0.0.2:5050", "b")), ("local", ("127.0.0.1:5050", "keys"))):
         monkeypatch.setenv("MESOS_ACTOR_CONTEXT", name)

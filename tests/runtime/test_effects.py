@@ -438,7 +438,9 @@ def test_a_message_to_an_unknown_actor_is_logged(bench: Bench) -> None:
     bench.settle()
 
     (line,) = bench.logged("dead_letter")
-    assert (line["to"], line["kind"], line["sender"]) == ("nobody", "Ping", "/actor")
+    assert line["to"] == "nobody"
+    assert line["kind"] == "Ping"
+    assert line["sender"] == "/actor"
 
 
 def test_names_are_checked(bench: Bench) -> None:
@@ -454,4 +456,7 @@ def test_log_lines_carry_actor_and_cause(bench: Bench) -> None:
     bench.until(lambda: bool(bench.logged("odd")))
 
     (line,) = bench.logged("odd")
-    assert (line["actor"], line["cause"], line["task"], line["level"]) == ("actor", "why", "t1", "warning")
+    assert line["actor"] == "actor"
+    assert line["cause"] == "why"
+    assert line["task"] == "t1"
+    assert line["level"] == "warning"

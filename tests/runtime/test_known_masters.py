@@ -32,7 +32,8 @@ def test_another_cluster_with_the_same_key_neither_uses_nor_replaces_the_stored_
     known = known_masters(master_addresses("x"), tmp_path)
     assert hosts(known) == "x"
     known.learn(master_addresses("x,y"), ())
-    assert (hosts(known), hosts(stored_masters(tmp_path))) == ("x,y", "a,b,c")
+    assert hosts(known) == "x,y"
+    assert hosts(stored_masters(tmp_path)) == "a,b,c"
 
 
 def test_an_idle_client_follows_while_all_masters_go_and_believes_only_newer_lists_of_masters() -> None:

@@ -119,7 +119,8 @@ def test_one_event_with_varying_texts_does_not_fill_the_disk() -> None:
     lines = [json.loads(line) for line in stream.getvalue().splitlines()]
     assert lines[-1]["framework"] == "late"
     (left_out,) = [line for line in lines if line["event"] == "left_out"]
-    assert (left_out["field_event"], left_out["count"]) == ("refused", 2 * BURST_OF_KIND)
+    assert left_out["field_event"] == "refused"
+    assert left_out["count"] == 2 * BURST_OF_KIND
 
 
 def test_close_tells_the_counts_held_back() -> None:
@@ -201,7 +202,9 @@ def test_an_embedding_program_gets_the_warnings_through_logging(caplog: pytest.L
         Ref("nobody", cluster).tell("greet")
 
     (record,) = caplog.records
-    assert (record.name, record.levelname, vars(record)["event"]) == ("mesos_actor", "WARNING", "actors")
+    assert record.name == "mesos_actor"
+    assert record.levelname == "WARNING"
+    assert vars(record)["event"] == "actors"
     assert "nobody" in record.getMessage()
 
 

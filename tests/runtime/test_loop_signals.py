@@ -52,4 +52,5 @@ def test_a_forked_child_has_signals_of_its_own(number: int) -> None:
         [sys.executable, "-c", PROGRAM, str(int(number))], capture_output=True, text=True, timeout=60, check=False
     )
 
-    assert (done.stdout.splitlines(), done.stderr) == ([f"{-number} []", "True set()", "True"], "")
+    assert done.stdout.splitlines() == [f"{-number} []", "True set()", "True"]
+    assert done.stderr == ""

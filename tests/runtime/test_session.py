@@ -293,10 +293,12 @@ def test_leaving_the_block_tears_the_framework_down(serve: Serve) -> None:
                 raise KeyError("in the block")
 
     asyncio.run(program(fail=False))
-    assert (master.hears(Teardown), len(master.got(Unsubscribe))) == (1, 0)
+    assert master.hears(Teardown) == 1
+    assert len(master.got(Unsubscribe)) == 0
     with pytest.raises(KeyError):
         asyncio.run(program(fail=True))
-    assert (master.hears(Unsubscribe), len(master.got(Teardown))) == (1, 1)
+    assert master.hears(Unsubscribe) == 1
+    assert len(master.got(Teardown)) == 1
 
 
 def test_the_authors_bug_comes_out_of_run_with_its_traceback(serve: Serve) -> None:

@@ -281,7 +281,8 @@ def test_a_full_disk_is_given_room_from_the_reserve(tmp_path: Path) -> None:
     store.apply([("a", "big", UserRecord(bytes(100_000)))])
     store.commit()
 
-    assert (len(given), list(store.load("a"))) == (1, ["big"])
+    assert len(given) == 1
+    assert list(store.load("a")) == ["big"]
     store.close()
 
 

@@ -48,7 +48,8 @@ def test_marks_are_read_where_linux_has_them(tmp_path: Path) -> None:
     )
     write("sys/class/dmi/id/product_uuid", "00000000-0000-0000-0000-000000000000\n")
     write("sys/class/net/lo/address", "00:00:00:00:00:00\n")
-    assert (location_of(tmp_path, tmp_path).hardware, location_of(tmp_path, tmp_path).network) == ("", ())
+    assert location_of(tmp_path, tmp_path).hardware == ""
+    assert location_of(tmp_path, tmp_path).network == ()
 
     write("sys/class/dmi/id/product_uuid", "4C4C4544-0043-5310-8052-B4C04F564433\n")
     write("sys/class/net/eth0/address", "52:54:00:12:34:56\n")

@@ -71,7 +71,8 @@ def test_the_running_call_is_retried_on_request() -> None:
     in_a_batch(world).host.crash()
     world.finish()
 
-    assert (world.lost(), world.starts.total()) == ([], world.submitted + 1)
+    assert world.lost() == []
+    assert world.starts.total() == world.submitted + 1
 
 
 def test_a_journal_is_not_trusted_after_a_reboot() -> None:
@@ -331,7 +332,9 @@ def test_a_local_call_is_lost_only_if_its_process_has_read_it(after_s: float, is
     (worker.host.crash if fault == "worker" else worker.lose_power)()
     world.finish()
 
-    assert (world.lost(), world.starts[number], world.channel.calls) == ([number] * is_lost, 1, 1)
+    assert world.lost() == [number] * is_lost
+    assert world.starts[number] == 1
+    assert world.channel.calls == 1
 
 
 @pytest.mark.parametrize("grace_s", [None, 0.1])

@@ -87,7 +87,8 @@ def test_a_plot_has_every_point_inside_its_axes() -> None:
 
     assert len(circles) == 3
     assert all(70 <= float(c.get("cx", 0)) <= 700 and 20 <= float(c.get("cy", 0)) <= 360 for c in circles)
-    assert (circles[0].get("cx"), circles[0].get("cy")) == ("70.0", "360.0")
+    assert circles[0].get("cx") == "70.0"
+    assert circles[0].get("cy") == "360.0"
     assert [step_of(most) for most in (0.75, 1, 50_000, 7)] == [0.2, 0.2, 10_000, 2]
 
 

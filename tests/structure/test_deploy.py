@@ -33,7 +33,8 @@ def test_systemd_accepts_the_units(tmp_path: Path) -> None:
     verify = ["systemd-analyze", "verify", *map(str, tmp_path.iterdir())]
     result = subprocess.run(verify, capture_output=True, text=True, check=False)
 
-    assert (result.returncode, [line for line in result.stderr.splitlines() if "mesos-actor-" in line]) == (0, [])
+    assert result.returncode == 0
+    assert [line for line in result.stderr.splitlines() if "mesos-actor-" in line] == []
 
 
 def test_the_settings_for_production_are_valid(tmp_path: Path) -> None:

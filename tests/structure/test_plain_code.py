@@ -1,4 +1,4 @@
-"""Idioms that save a line at the reader's cost stay out of the product. ruff.toml has those that ruff knows."""
+"""Idioms that save a line at the reader's cost stay out of the code. ruff.toml has those that ruff knows."""
 
 from __future__ import annotations
 
@@ -69,5 +69,28 @@ def test_no_statement_is_packed(rule: Rule) -> None:
         name = str(path.relative_to(ROOT))
         if rule is not names_a_variable_one or name not in PUBLIC_PARAMETERS:
             found += [f"{name}: {ast.unparse(node)}" for node in nodes(path) if rule(node)]
+
+    assert found == []
+
+
+def asserts_several_things(node: ast.AST) -> bool:
+    match node:
+        case ast.Assert(test=ast.BoolOp(ast.And(), conditions)):
+            return any(asserts_several_things(ast.Assert(condition)) for condition in conditions)
+        case ast.Assert(test=ast.Compare(ast.Tuple(steps) | ast.List(steps), [ast.Eq()], [ast.Tuple() | ast.List()])):
+            return len(steps) > 1
+    return False
+
+
+@pytest.mark.slow
+def test_no_assertion_hides_several_steps_in_a_tuple() -> None:
+    assert asserts_several_things(ast.parse("assert (launched(15), launched(10)) == (0, 1)").body[0])
+
+    found = [
+        f"{path.relative_to(ROOT)}: {ast.unparse(node)}"
+        for path in modules("tests")
+        for node in ast.walk(ast.parse(path.read_text()))  # not `nodes`, which would keep all tests in memory
+        if asserts_several_things(node)
+    ]
 
     assert found == []

@@ -25,7 +25,8 @@ def test_reference_pages_are_up_to_date() -> None:
         [sys.executable, "scripts/generate/reference", "--check"], cwd=ROOT, capture_output=True, text=True, check=False
     )
 
-    assert (result.returncode, result.stderr) == (0, "")
+    assert result.returncode == 0
+    assert result.stderr == ""
 
 
 def test_every_path_in_the_guide_for_contributors_exists() -> None:

@@ -134,7 +134,9 @@ class Conformance(ABC):
         pair.run_until(lambda: len(pair.right.delivered) == 1)
 
         actor, sender, principal, cause, message = pair.right.delivered[0]
-        assert (actor, sender, cause) == ("there", address(pair.left.node, "here"), "cause-1")
+        assert actor == "there"
+        assert sender == address(pair.left.node, "here")
+        assert cause == "cause-1"
         assert message == Ping(Term(7), connected=False)
         assert principal
 
@@ -175,11 +177,13 @@ class Conformance(ABC):
         self.linked(pair)
         pair.cut()
         pair.run_until(lambda: bool(pair.left.lost and pair.right.lost))
-        assert (pair.left.lost, pair.right.lost) == ([pair.right.node], [pair.left.node])
+        assert pair.left.lost == [pair.right.node]
+        assert pair.right.lost == [pair.left.node]
 
         self.linked(pair)
         pair.settle()
-        assert (pair.left.lost, pair.right.lost) == ([pair.right.node], [pair.left.node])
+        assert pair.left.lost == [pair.right.node]
+        assert pair.right.lost == [pair.left.node]
 
     def test_a_killed_peer_is_told(self, pair: Pair) -> None:
         self.linked(pair)
@@ -271,9 +275,11 @@ class Conformance(ABC):
         pair.run_until(lambda: bool(pair.left.delivered))
 
         (delivery,) = pair.left.delivered
-        assert (delivery.actor, delivery.sender) == ("here", self.there(pair))
+        assert delivery.actor == "here"
+        assert delivery.sender == self.there(pair)
         assert isinstance(delivery.message, Refused)
-        assert (delivery.message.reason, delivery.message.about) == (reason, about)
+        assert delivery.message.reason == reason
+        assert delivery.message.about == about
         self.linked(pair)
         assert pair.left.lost == pair.right.lost == []
 

@@ -66,8 +66,12 @@ def test_a_batch_comes_out_as_one_frame(
 
     assert bad == []
     assert sent == [(e.to, e.sender, e.cause, e.message) for e in frame.envelopes]
-    assert (NODE, epoch, sequence, notice) == (frame.node, frame.epoch, frame.sequence, frame.notice)
-    assert (len(sent), size) == (batch.count, len(batch))
+    assert frame.node == NODE
+    assert epoch == frame.epoch
+    assert sequence == frame.sequence
+    assert notice == frame.notice
+    assert len(sent) == batch.count
+    assert size == len(batch)
 
 
 def test_an_unknown_message_spoils_only_itself() -> None:
@@ -81,7 +85,8 @@ def test_an_unknown_message_spoils_only_itself() -> None:
     ]
     refusal = bad[0].refusal()
     assert refusal is not None
-    assert (refusal.reason, refusal.about) == ("unknown-message", "FromTheFuture")
+    assert refusal.reason == "unknown-message"
+    assert refusal.about == "FromTheFuture"
     assert "FromTheFuture" in refusal.text
 
 
@@ -211,7 +216,8 @@ def test_what_cannot_travel_is_refused_and_leaves_no_trace(message: Message) -> 
     batch.add("a", "b", "", Ping(Term(2)))
 
     frame, bad = codec.read_frame(batch.frame(NODE, 1, 1))
-    assert ([Ping(Term(1)), Ping(Term(2))], []) == ([e.message for e in frame.envelopes], bad)
+    assert [Ping(Term(1)), Ping(Term(2))] == [e.message for e in frame.envelopes]
+    assert bad == []
     with pytest.raises(LocalError):
         codec.encode_message(message)
 
@@ -264,7 +270,10 @@ def test_many_messages_stay_bytes_until_their_turn() -> None:
     frame, bad = codec.open_frame(full_frame(4 * codec.FRAME_TARGET_MESSAGES))
 
     assert isinstance(frame, codec.Bulk)
-    assert (frame.node, frame.epoch, len(frame.envelopes), bad) == ("peer:1", 5, 4 * codec.FRAME_TARGET_MESSAGES, [])
+    assert frame.node == "peer:1"
+    assert frame.epoch == 5
+    assert len(frame.envelopes) == 4 * codec.FRAME_TARGET_MESSAGES
+    assert bad == []
     assert codec.read_envelope(frame.envelopes[0]) == codec.Envelope("master", "a", "", Ping(Term(1)))
 
 
@@ -280,7 +289,9 @@ def test_a_message_of_many_that_cannot_be_read_spoils_only_itself() -> None:
     unknown = codec.read_envelope(msgspec.Raw(msgspec.msgpack.encode(("master", "a", "c", {"t": "Future"}))))
 
     assert isinstance(unknown, codec.Unreadable)
-    assert (unknown.sender, unknown.cause, unknown.reason) == ("a", "c", "unknown-message")
+    assert unknown.sender == "a"
+    assert unknown.cause == "c"
+    assert unknown.reason == "unknown-message"
     with pytest.raises(PeerError, match="envelope cannot be read"):
         codec.read_envelope(msgspec.Raw(b"\x01"))
 
@@ -341,7 +352,8 @@ def values_in(value: object) -> int:
 def test_every_value_counts_once_whatever_its_size(value: object) -> None:
     data, count = memoryview(msgpack.Packer().pack(value)), values_in(value)
 
-    assert (count_values(data, count + 5), count_values(data, count - 1)) == (count, count - 1)
+    assert count_values(data, count + 5) == count
+    assert count_values(data, count - 1) == count - 1
 
 
 @given(st.binary())

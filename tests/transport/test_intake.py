@@ -55,7 +55,8 @@ def test_news_of_a_lost_link_come_behind_its_messages_and_are_never_dropped() ->
     (other, messages), (news, none) = intake.pop(), intake.pop()
 
     assert news.is_link_loss and none == []
-    assert (other.node, numbers([*messages])) == ("peer:2", [3])
+    assert other.node == "peer:2"
+    assert numbers([*messages]) == [3]
     assert not intake.turns
 
 
@@ -73,7 +74,8 @@ def test_only_the_queues_of_daemons_are_the_backlog_of_the_process() -> None:
         backlogs.append(intake.daemons_since_us)
     intake.drop("agent", Node("peer:a"))
 
-    assert [*backlogs, intake.daemons_since_us] == [None, 2, 3, None]
+    assert backlogs == [None, 2, 3]
+    assert intake.daemons_since_us is None
 
 
 STEPS = st.lists(

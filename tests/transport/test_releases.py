@@ -36,7 +36,8 @@ def test_a_client_is_told_to_give_up(world: ZmqWorld, keys: Keys, other_release:
 
     (answer,) = client.messages
     assert isinstance(answer, Refused)
-    assert (answer.operation_id, answer.fatal) == (QUERY.operation_id, True)
+    assert answer.operation_id == QUERY.operation_id
+    assert answer.fatal is True
     assert f"runs mesos-actor {__version__} and this client runs {other_release}," in answer.text
     assert sentences_logged(master) == [answer.text]
     assert master.delivered == []

@@ -26,7 +26,8 @@ def test_a_cluster_key_is_private_and_its_public_half_beside_it(tmp_path: Path) 
     security.create_cluster_key(where)
     keys = security.load_keys(where)
 
-    assert (mode(where), mode(where / "cluster.key")) == (0o700, 0o600)
+    assert mode(where) == 0o700
+    assert mode(where / "cluster.key") == 0o600
     assert keys.secret == keys.cluster_secret
     assert zmq.curve_public(keys.secret) == keys.public == keys.server_public
     assert (where / "cluster.pub").read_bytes().split() == [keys.public, b"agents", keys.agents_public]
@@ -143,7 +144,8 @@ def test_an_executors_key_is_its_containers_and_the_clusters(tmp_path: Path) -> 
     others = [security.executor_keys(a, ContainerId("t.2")), security.executor_keys(b, ContainerId("t.1"))]
     assert len({one.secret, a.secret, b.secret, *(k.secret for k in others)}) == 5
     scalar = z85.decode(one.secret)
-    assert (scalar[0] & 7, scalar[31] >> 6) == (0, 1)
+    assert scalar[0] & 7 == 0
+    assert scalar[31] >> 6 == 1
     with pytest.raises(SecurityError, match="only a holder of"):
         security.executor_keys(one, ContainerId("t.3"))
 

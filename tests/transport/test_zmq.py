@@ -79,7 +79,9 @@ def test_one_process_under_two_addresses_is_two_peers(world: ZmqWorld, keys: Key
         master.send(sender, Ping(Term(2)))
     world.run_until(lambda: len(client.delivered) == 2)
 
-    assert (len(senders), client.lost, master.lost) == (2, [], [])
+    assert len(senders) == 2
+    assert client.lost == []
+    assert master.lost == []
     assert {node_of(delivered.sender) for delivered in client.delivered} == set(nodes)
     wire.close()
 
@@ -118,7 +120,8 @@ def test_past_the_bound_the_newest_is_dropped_and_counted(world: ZmqWorld, keys:
     world.run_until(lambda: len(master.delivered) == 5)
 
     assert [m for m in master.messages if isinstance(m, Ping)] == pings(3)
-    assert (few.transport.counters["dropped.full"], little.transport.counters["dropped.full"]) == (2, 3)
+    assert few.transport.counters["dropped.full"] == 2
+    assert little.transport.counters["dropped.full"] == 3
 
 
 def test_links_that_we_open_are_bounded(world: ZmqWorld, keys: Keys) -> None:
@@ -241,7 +244,9 @@ def test_a_link_nobody_uses_or_watches_is_closed_and_told(world: ZmqWorld, keys:
     careless.transport._settings = watching.transport._settings = msgspec.structs.replace(QUICK, idle_ms=60)
     world.run_until(lambda: bool(careless.lost and master.lost))
 
-    assert (careless.lost, master.lost, watching.lost) == ([master.node], [careless.node], [])
+    assert careless.lost == [master.node]
+    assert master.lost == [careless.node]
+    assert watching.lost == []
     careless.transport._settings = QUICK
     hello(world, careless, master)
 

@@ -83,7 +83,8 @@ def test_a_clients_message_of_too_many_values_is_refused_undecoded(
 
     refusal = client.delivered[0].message
     assert isinstance(refusal, Refused)
-    assert (refusal.reason, refusal.about) == ("malformed", "FrameworkCall")
+    assert refusal.reason == "malformed"
+    assert refusal.about == "FrameworkCall"
     assert "values or more" in refusal.text
     assert [found.message for found in master.delivered] == [long, dense]
 

@@ -64,7 +64,9 @@ def test_a_master_that_answers_stays_connected_and_pings_are_no_use_of_the_link(
         link.sweep(link.client, 7)
         link.wait_for_frame()
 
-    assert (link.client.lost, link.master.lost, state.used_us) == ([], [], used_us)
+    assert link.client.lost == []
+    assert link.master.lost == []
+    assert state.used_us == used_us
     # The release, one message, and the pings. An answer is not answered.
     assert link.client.transport.counters["frames_sent"] == 2 + 5
 

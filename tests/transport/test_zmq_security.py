@@ -258,7 +258,8 @@ def test_a_peer_cannot_take_a_name_that_is_in_use(world: ZmqWorld, keys: Keys) -
     agent.send(agent.delivered[0].sender, Ping(Term(2)))
     world.run_until(lambda: bool(mine.delivered))
     assert [d.principal for d in agent.delivered] == ["executor:mine.1"]
-    assert (agent.lost, thief.delivered) == ([], [])
+    assert agent.lost == []
+    assert thief.delivered == []
 
 
 @pytest.mark.parametrize("name", ["tcp://127.0.0.1:5051", "nonsense", "peer:XYZ", "", "tcp://[::1]:5/x"])

@@ -138,7 +138,8 @@ def test_failures_are_retried_by_airflow_and_jobs_that_cannot_start_say_why(airf
 
 def test_the_token_is_in_a_private_file_and_marking_a_task_failed_ends_its_job(airflow: Airflow) -> None:
     task = airflow.waiting_task("marked")
-    assert (task["hostname"], task["resources"]["cpus"]) == ("agent1", 0.5)
+    assert task["hostname"] == "agent1"
+    assert task["resources"]["cpus"] == 0.5
     [path] = [one for one in airflow.cluster.directory.rglob("workload.json") if '"marked"' in one.read_text()]
     token = json.loads(path.read_text())["token"]
     assert token and not command_lines(token) and path.stat().st_mode & 0o777 == 0o600

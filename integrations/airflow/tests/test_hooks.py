@@ -63,7 +63,8 @@ def test_a_revoked_task_never_starts_and_has_no_event(executor: MesosActorExecut
     executor.fail(first.key)  # as after missed heartbeats
     assert next_event(executor, two_agents, last)[0] == "running"
     assert [row["name"] for row in live_tasks()] == ["d.last"]
-    assert (executor.running, set(executor.event_buffer)) == ({last.key}, {first.key})
+    assert executor.running == {last.key}
+    assert set(executor.event_buffer) == {first.key}
 
 
 def test_a_task_that_resumes_waits_for_its_last_job(executor: MesosActorExecutor, two_agents: LocalCluster) -> None:

@@ -104,4 +104,5 @@ def test_ctrl_c_of_ipcluster_ends_the_engines(two_agents: LocalCluster) -> None:
     with subprocess.Popen(["ipcluster", "start", "--engines=mesos-actor", "-n", "1"], process_group=0) as ipcluster:
         two_agents.until(lambda: [row["state"] for row in live_tasks()] == ["RUNNING"], WAIT_S)
         os.killpg(ipcluster.pid, signal.SIGINT)
-    assert (ipcluster.returncode, live_tasks()) == (0, [])
+    assert ipcluster.returncode == 0
+    assert live_tasks() == []

@@ -69,11 +69,13 @@ def test_the_kernel_is_a_task_in_the_notebooks_directory_and_its_secrets_are_pri
     manager, client = kernel
     [task] = live_tasks()
     assert output_of(client, TASK_ID) == task["task_id"]
-    assert (task["resources"]["cpus"], task["resources"]["mem"]) == (1, 1024)
+    assert task["resources"]["cpus"] == 1
+    assert task["resources"]["mem"] == 1024
     assert output_of(client, "print(os.getcwd(), os.getenv('SERVERS_TOKEN'))") == f"{tmp_path} None"
     path = Path(output_of(client, "import ipykernel; print(ipykernel.get_connection_file())"))
     connection = json.loads(path.read_text())
-    assert (path.stat().st_mode & 0o777, connection["ip"]) == (0o600, "127.0.0.1")
+    assert path.stat().st_mode & 0o777 == 0o600
+    assert connection["ip"] == "127.0.0.1"
     assert connection["key"] == manager.session.key.decode()
     for secret in (connection["key"], connection["curve_secretkey"]):
         assert not command_lines(secret)

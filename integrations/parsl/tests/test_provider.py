@@ -50,7 +50,8 @@ def test_the_quickstart() -> None:
 
     ended = subprocess.run([sys.executable, "hello.py"], capture_output=True, text=True, check=False)
 
-    assert (ended.returncode, ended.stdout) == (0, "Hello World (Python)\nHello World (Bash)\n"), ended.stderr
+    assert ended.returncode == 0, ended.stderr
+    assert ended.stdout == "Hello World (Python)\nHello World (Bash)\n", ended.stderr
     assert has_left()
 
 
@@ -121,7 +122,8 @@ def test_states_of_blocks(two_agents: LocalCluster) -> None:
 
     assert short.status([late])[0].state is JobState.TIMEOUT
     assert large.status([waiting])[0].state is JobState.CANCELLED
-    assert (short.status([quick])[0].state, short.status([quick])[0].stdout) == (JobState.COMPLETED, "1\n1\n")
+    assert short.status([quick])[0].state == JobState.COMPLETED
+    assert short.status([quick])[0].stdout == "1\n1\n"
     two_agents.until(has_left)
 
 

@@ -27,4 +27,5 @@ def test_the_next_leader_has_the_line_of_a_transfer() -> None:
 
     assert sim.leading_host() is not before
     [line] = sim.leader.cluster.audit.stored["cluster"]
-    assert (line.order.split()[0], line.answer) == ("TransferLeadership", "ok")
+    assert line.order.split()[0] == "TransferLeadership"
+    assert line.answer == "ok"

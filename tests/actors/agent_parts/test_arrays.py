@@ -86,7 +86,9 @@ def test_each_index_runs_once_and_quick_successes_share_their_messages_and_one_r
     assert len(reports) <= 3
     together = sum(len(one.ends) for one in reports)
     kinds = Counter(type(one) for one in sim.agents[0].host.disk.load("agent").values())
-    assert (kinds[ArrayRecord], kinds[TaskRecord], kinds[StreamRecord]) == (1, 0, 30 - together)
+    assert kinds[ArrayRecord] == 1
+    assert kinds[TaskRecord] == 0
+    assert kinds[StreamRecord] == 30 - together
     assert together >= 24
     assert not sim.in_use()
 

@@ -101,7 +101,9 @@ def test_a_new_leader_knows_the_health_and_reconciles_with_it(passes: bool) -> N
     task.sim.masters[0].start()
 
     assert task.updates(passes, 30) == []
-    assert (task.at_master(), task.statuses[-1].source, task.statuses[-1].healthy) == (passes, "MASTER", passes)
+    assert task.at_master() == passes
+    assert task.statuses[-1].source == "MASTER"
+    assert task.statuses[-1].healthy == passes
 
 
 def test_unacknowledged_results_are_bounded_and_the_newest_arrives(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -130,7 +132,8 @@ def test_unacknowledged_results_are_bounded_and_the_newest_arrives(monkeypatch: 
 def test_an_invalid_check_is_refused(change: dict[str, Any], text: str) -> None:
     (status,) = Checked(health_check=replace(EVERY_SECOND, **change)).statuses
 
-    assert (status.state, text in status.message) == ("ERROR", True)
+    assert status.state == "ERROR"
+    assert text in status.message
 
 
 @pytest.mark.parametrize("state", [CheckState(has_passed=True), CheckState(fatal_failure="too soon")])

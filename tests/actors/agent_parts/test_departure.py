@@ -143,7 +143,8 @@ def test_a_notice_moves_the_work_in_time_by_one_write() -> None:
     sim.run(85)
     assert load(sim) == [3]
     sim.run(15)
-    assert (load(sim), states(sim)) == ([0], ["gone"])
+    assert load(sim) == [0]
+    assert states(sim) == ["gone"]
     assert sum(isinstance(proposal.command, SetCordon) for proposal in proposals) == 1
 
     sim.add_agent()
@@ -168,7 +169,8 @@ def test_an_ephemeral_host_leaves_within_a_short_notice_despite_obstacles(obstac
 
     notify(agent, 25)
     sim.run(20)
-    assert (load(sim), states(sim)) == ([0], ["gone"])
+    assert load(sim) == [0]
+    assert states(sim) == ["gone"]
 
 
 @pytest.mark.parametrize(("is_sigterm", "state"), [(False, "FINISHED"), (True, "KILLED")])
@@ -192,7 +194,8 @@ def test_an_ephemeral_host_has_left_by_its_end_time() -> None:
     sim.run(70)
     assert load(sim) == [1]
     sim.run(20)
-    assert (load(sim), states(sim)) == ([0], ["gone"])
+    assert load(sim) == [0]
+    assert states(sim) == ["gone"]
 
 
 @pytest.mark.slow
@@ -203,10 +206,12 @@ def test_any_task_but_the_hosts_own_services_restarts_the_idle_time() -> None:
     for run_s in (30, 0, 0):
         batch(sim, 1, run_s)
         sim.run(run_s + 15)
-        assert (load(sim), states(sim)) == ([1], ["active"])
+        assert load(sim) == [1]
+        assert states(sim) == ["active"]
 
     sim.run(20)
-    assert (load(sim), states(sim)) == ([0], ["gone"])
+    assert load(sim) == [0]
+    assert states(sim) == ["gone"]
 
 
 @pytest.mark.parametrize("failover_after_s", [None, 0, 40])
@@ -244,4 +249,5 @@ def test_a_lasting_agent_cannot_drain_itself(monkeypatch: pytest.MonkeyPatch) ->
     sim.run(3)
     batch(sim, 1, 999)
     sim.run(10)
-    assert (load(sim), states(sim)) == ([1], ["active"])
+    assert load(sim) == [1]
+    assert states(sim) == ["active"]

@@ -54,7 +54,9 @@ def test_a_full_disk_removes_old_sandboxes_first_and_accepts_no_tasks(bench: Ben
 
     messages = bench.port(FULL)
     (condition,) = only(Pong, messages).conditions
-    assert (condition.kind, condition.blocks_launches, "/w is full" in condition.text) == ("disk-full", True, True)
+    assert condition.kind == "disk-full"
+    assert condition.blocks_launches is True
+    assert "/w is full" in condition.text
     assert only(MakeRoom, messages) == MakeRoom(2_000, keep=(name,))
     assert [type(effect.message) for effect in bench.ctx.effects if isinstance(effect, SendAtOnce)] == [
         Pong,
@@ -77,7 +79,8 @@ def test_a_disk_that_stays_full_ends_the_biggest_writer_and_removes_its_sandbox(
     assert bench.port(FULL) == []
 
     kill = only(KillContainer, measured(bench, a=500, b=9_000))
-    assert (kill.grace_ms, kill.limitation) == (0, "disk")
+    assert kill.grace_ms == 0
+    assert kill.limitation == "disk"
     assert "9000 bytes in x/y" in kill.text
     assert isinstance(next(e for e in bench.ctx.effects if isinstance(e, SendAtOnce)).message, KillContainer)
     assert bench.port(FULL) == []  # one at a time

@@ -80,7 +80,8 @@ def test_a_failed_sync_counts_as_a_lost_host(bench: Bench) -> None:
 
     status = only(Update, answer(bench, request, "Input/output error")).status
 
-    assert (status.state, status.reason) == (TaskState.FAILED, Reason.EXIT_STATUS_UNKNOWN)
+    assert status.state == TaskState.FAILED
+    assert status.reason == Reason.EXIT_STATUS_UNKNOWN
     assert "could not be written to disk: Input/output error" in status.message
 
 

@@ -100,7 +100,8 @@ def test_a_host_that_comes_back_with_less_rests_until_it_is_repaired_or_accepted
     else:
         uncordon(sim)
     restart(sim, agent)
-    assert (outcomes(sim), titles(sim)) == ({"work": "finished"}, [])
+    assert outcomes(sim) == {"work": "finished"}
+    assert titles(sim) == []
 
 
 # -- a firewall
@@ -114,7 +115,8 @@ def test_a_firewall_keeps_away_only_the_work_on_the_bridge() -> None:
     agent.host.post("agent", ReportCondition(FIREWALL, "the firewall drops forwarded packets"))
     sim.play([batch(0, "plain", 1)])
     sim.run(5)
-    assert (outcomes(sim), titles(sim)) == ({"plain": "finished"}, [])
+    assert outcomes(sim) == {"plain": "finished"}
+    assert titles(sim) == []
 
     sim.play([batch(0, "bridged", 1, container={"network": "bridge"})])
     sim.run(30)
@@ -123,7 +125,8 @@ def test_a_firewall_keeps_away_only_the_work_on_the_bridge() -> None:
 
     agent.host.post("agent", ReportCondition(FIREWALL))
     sim.run(10)
-    assert (outcomes(sim)["bridged"], titles(sim)) == ("finished", [])
+    assert outcomes(sim)["bridged"] == "finished"
+    assert titles(sim) == []
 
 
 @pytest.mark.parametrize("condition", [FIREWALL, ENGINE])
@@ -193,12 +196,14 @@ def test_a_sweep_finishes_on_the_gpu_that_is_left_and_the_other_is_used_when_it_
     sim.play([batch(0, "sweep", 1, instances=6, gpus=1)])
     sim.run(11)
 
-    assert (outcomes(sim), offered_gpus(sim)) == ({"sweep": "finished"}, 1)
+    assert outcomes(sim) == {"sweep": "finished"}
+    assert offered_gpus(sim) == 1
     assert titles(sim) == [("warning", "agent-gpus", "host0 has lost GPUs")]
 
     agent.health.gpus = 2
     sim.run(20)
-    assert (offered_gpus(sim), titles(sim)) == (2, [])
+    assert offered_gpus(sim) == 2
+    assert titles(sim) == []
 
 
 @pytest.mark.parametrize("assigns_gpus", [True, False])
@@ -235,7 +240,8 @@ def test_only_the_task_whose_own_card_stays_away_runs_again(missing_s: int, atte
     agent.health.stranded = ()
     sim.run(250)
 
-    assert (outcomes(sim), len(sim.ledger())) == ({"train": "finished"}, attempts)
+    assert outcomes(sim) == {"train": "finished"}
+    assert len(sim.ledger()) == attempts
 
 
 def test_a_copy_that_has_lost_its_gpu_comes_back_without_a_back_off() -> None:
@@ -278,7 +284,8 @@ def test_a_lost_gpu_excuses_a_crash_for_a_while_whatever_the_agents_restarts(aft
 def test_gpus_that_are_only_names_are_not_missed() -> None:
     sim, _ = gpu_host(assigns_gpus=False, found=0)
 
-    assert (offered_gpus(sim), titles(sim)) == (2, [])
+    assert offered_gpus(sim) == 2
+    assert titles(sim) == []
 
 
 @pytest.mark.parametrize("assigns_gpus", [True, False])
@@ -287,7 +294,8 @@ def test_gpus_that_are_missing_after_a_reboot_are_never_offered(assigns_gpus: bo
     agent.health.gpus = 0
     restart(sim, agent)
 
-    assert (offered_gpus(sim), titles(sim)) == (0, [("warning", "agent-gpus", "host0 has lost GPUs")])
+    assert offered_gpus(sim) == 0
+    assert titles(sim) == [("warning", "agent-gpus", "host0 has lost GPUs")]
 
 
 def test_without_cgroups_a_task_whose_card_went_before_the_agents_restart_runs_again() -> None:
@@ -299,4 +307,5 @@ def test_without_cgroups_a_task_whose_card_went_before_the_agents_restart_runs_a
     restart(sim, agent)
     sim.run(450)
 
-    assert (outcomes(sim), len(sim.ledger())) == ({"train": "finished"}, 3)
+    assert outcomes(sim) == {"train": "finished"}
+    assert len(sim.ledger()) == 3

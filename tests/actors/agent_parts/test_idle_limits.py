@@ -48,7 +48,8 @@ def test_a_task_that_computes_stays(keys: dict[str, Any]) -> None:
     sim = notebook(hosts("cpus:2"), **keys)
     sim.run(150)
 
-    assert (task(sim)["state"], task(sim)["message"]) == ("RUNNING", "")
+    assert task(sim)["state"] == "RUNNING"
+    assert task(sim)["message"] == ""
 
 
 @pytest.mark.parametrize(("busy_percent", "message"), [(60, ""), (None, idle_limits.UNMEASURED)])
@@ -56,7 +57,8 @@ def test_a_gpu_must_be_measured_as_idle_for_the_whole_limit(busy_percent: int | 
     sim = hosts()
     agent = add_gpu_host(sim, reading(busy_percent))
     notebook(sim, gpus=1).run(150)
-    assert (task(sim)["state"], task(sim)["message"]) == ("RUNNING", message)
+    assert task(sim)["state"] == "RUNNING"
+    assert task(sim)["message"] == message
 
     agent.health.readings = reading(0)
     sim.run(74)
@@ -74,7 +76,8 @@ def test_only_a_session_with_traffic_keeps_a_task(has_traffic: bool) -> None:
 
     agent.host.post("agent", StartExec(name, "s", ContainerId(agent.running()[0]), Command(("cat",), input=True)))
     sim.run(20)
-    assert (task(sim)["state"], task(sim)["message"]) == ("RUNNING", ""), "the warning is withdrawn"
+    assert task(sim)["state"] == "RUNNING", "the warning is withdrawn"
+    assert task(sim)["message"] == "", "the warning is withdrawn"
 
     for offset in range(6):
         agent.host.post("agent", WriteExec(name, "s", offset, b"x") if has_traffic else ReadExec(name, "s", 0))
@@ -107,7 +110,8 @@ def test_a_restarted_agent_counts_anew_but_remembers_why_it_kills() -> None:
     sim.run(1)
     agent.start()
     sim.run(50)
-    assert (task(sim)["state"], task(sim)["message"]) == ("RUNNING", "")
+    assert task(sim)["state"] == "RUNNING"
+    assert task(sim)["message"] == ""
 
     sim.run(60)
     assert task(sim)["state"] == "KILLING"
@@ -134,7 +138,8 @@ def test_a_roles_default_spares_services_gangs_and_tasks_with_their_own_limit() 
     sim.run(60)
 
     assert [job.name for job in sim.read_record().jobs if job.outcome] == ["forgotten"]
-    assert (len(sim.ledger()), len(sim.agents[0].running())) == (6, 5)
+    assert len(sim.ledger()) == 6
+    assert len(sim.agents[0].running()) == 5
 
 
 def test_a_roles_default_spares_a_driver_that_waits_for_its_workers() -> None:
@@ -145,7 +150,8 @@ def test_a_roles_default_spares_a_driver_that_waits_for_its_workers() -> None:
     sim.play([batch(0, "driver", 0, command=IDLE, role="lab", service=[workers])])
     sim.run(60)
 
-    assert (len(sim.ledger()), len(sim.agents[0].running())) == (2, 2)
+    assert len(sim.ledger()) == 2
+    assert len(sim.agents[0].running()) == 2
 
 
 def test_a_roles_default_spares_a_task_that_can_submit_jobs_unless_it_holds_a_gpu() -> None:

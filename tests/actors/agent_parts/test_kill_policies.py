@@ -35,7 +35,9 @@ def test_a_framework_signals_a_task_and_stops_an_executor(number: int, result: o
     sim.run(10)
 
     last = {status.task_id[0]: status for status in owner.statuses}
-    assert (owner.results, last["t"].signal, last["u"].reason) == ([result], received, "EXECUTOR_TERMINATED")
+    assert owner.results == [result]
+    assert last["t"].signal == received
+    assert last["u"].reason == "EXECUTOR_TERMINATED"
 
 
 def test_the_grace_period_of_a_mesos_kill_overrides_the_tasks_and_can_only_be_shortened(
@@ -50,4 +52,6 @@ def test_the_grace_period_of_a_mesos_kill_overrides_the_tasks_and_can_only_be_sh
         client.call("KILL", task_id={"value": "t"}, kill_policy={"grace_period": {"nanoseconds": grace_s * 10**9}})
         return client.wait(wait_s).all("UPDATE", "state")
 
-    assert [states_after(100, 10), states_after(10, 5), states_after(100, 6)] == [[], [], ["TASK_KILLED"]]
+    assert states_after(100, 10) == []
+    assert states_after(10, 5) == []
+    assert states_after(100, 6) == ["TASK_KILLED"]

@@ -88,9 +88,11 @@ def test_an_out_of_memory_task_reports_the_reason_and_its_usage(bench: Bench) ->
 
     status = last(bench, ContainerExited(name, None, 9, text=OOM, limitation="memory", statistics=USED))
 
-    assert (status.state, status.reason) == (TaskState.FAILED, Reason.CONTAINER_LIMITATION_MEMORY)
+    assert status.state == TaskState.FAILED
+    assert status.reason == Reason.CONTAINER_LIMITATION_MEMORY
     assert status.message == f"Command terminated with signal SIGKILL: {OOM}"
-    assert (status.signal, status.statistics) == (9, USED)
+    assert status.signal == 9
+    assert status.statistics == USED
 
 
 @pytest.mark.parametrize(
@@ -107,14 +109,16 @@ def test_a_task_that_is_being_killed_ends_as_killed_even_if_it_hit_a_limit(bench
     (name,) = started(bench, "a")
 
     status = last(bench, ContainerExited(name, None, 9, killed=True, text=OOM, limitation="memory"))
-    assert (status.state, OOM in status.message) == (TaskState.KILLED, True)
+    assert status.state == TaskState.KILLED
+    assert OOM in status.message
 
 
 def test_a_successful_task_is_finished_and_reports_its_usage(bench: Bench) -> None:
     (name,) = started(bench, "a")
 
     status = last(bench, ContainerExited(name, 0, statistics=USED))
-    assert (status.state, status.statistics) == (TaskState.FINISHED, USED)
+    assert status.state == TaskState.FINISHED
+    assert status.statistics == USED
 
 
 @pytest.mark.parametrize(
@@ -127,7 +131,9 @@ def test_a_task_that_exceeded_a_limit_is_not_finished_whatever_its_exit_status(
     (name,) = started(bench, "a")
 
     status = last(bench, ContainerExited(name, 0, text="x", limitation=kind))
-    assert (status.state, status.reason, status.exit_status) == (TaskState.FAILED, reason, 0)
+    assert status.state == TaskState.FAILED
+    assert status.reason == reason
+    assert status.exit_status == 0
 
 
 def test_cause_is_told_after_a_restart_too(bench: Bench) -> None:
@@ -140,14 +146,16 @@ def test_cause_is_told_after_a_restart_too(bench: Bench) -> None:
     )
 
     status = [m for m in again.tell(M1, registered()) if isinstance(m, Update)][-1].status
-    assert (status.reason, status.statistics) == (Reason.CONTAINER_LIMITATION_MEMORY, USED)
+    assert status.reason == Reason.CONTAINER_LIMITATION_MEMORY
+    assert status.statistics == USED
 
 
 def test_executor_that_ran_out_of_memory_ends_its_tasks_with_that_reason(bench: Bench) -> None:
     container = with_executor(bench, custom("a"))
 
     status = last(bench, ContainerExited(container, None, 9, text=OOM, limitation="memory"))
-    assert (status.state, status.reason) == (TaskState.FAILED, Reason.CONTAINER_LIMITATION_MEMORY)
+    assert status.state == TaskState.FAILED
+    assert status.reason == Reason.CONTAINER_LIMITATION_MEMORY
     assert OOM in status.message
 
 
@@ -158,7 +166,8 @@ def test_executors_container_grows_with_its_tasks_and_shrinks_after_them(bench: 
     assert only(UpdateContainer, first) == UpdateContainer(container, CPUS, LIMITS)
 
     grown = only(UpdateContainer, bench.tell(M1, run(custom("b"), custom("c"))))
-    assert (grown.resources, grown.limits.cpus_milli) == (CPUS + CPUS + CPUS, 2_000 + 2 * request)
+    assert grown.resources == CPUS + CPUS + CPUS
+    assert grown.limits.cpus_milli == 2_000 + 2 * request
 
     with_registered = bench.tell(EXECUTOR, register_executor(container), f"executor:{container}")
     assert not [m for m in with_registered if isinstance(m, UpdateContainer)]
@@ -192,7 +201,9 @@ def test_usage_has_what_the_kernel_counts(bench: Bench) -> None:
     answer = only(QueryResult, bench.port(ContainerUsage((measured,), question.operation_id)))
 
     row = json.loads(answer.rows[0])
-    assert (row["memory_peak_bytes"], row["throttled_ms"], row["cpu_stall_ms"]) == (1 << 21, 4, 6)
+    assert row["memory_peak_bytes"] == 1 << 21
+    assert row["throttled_ms"] == 4
+    assert row["cpu_stall_ms"] == 6
     assert set(msgspec.structs.asdict(measured)) <= {*row, *_zero(measured)}
 
 

@@ -194,7 +194,8 @@ def test_every_task_ends_and_none_runs_twice_whenever_a_fault_strikes(fault: str
         host.start()
 
     states = ends(sim, owner, 10)
-    assert (len(states), set(states) <= TERMINAL) == (4, True)
+    assert len(states) == 4
+    assert set(states) <= TERMINAL
     assert 1 + sum(isinstance(one, LaunchContainer) for one in later) == states.count("FINISHED")
     assert not sim.in_use()
 

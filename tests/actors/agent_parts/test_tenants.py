@@ -24,5 +24,6 @@ def test_more_frameworks_give_a_client_no_more_downloads_or_probes(principal: st
         sim.run(5)
     sent = [call.args[2] for call in send.call_args_list]
     queues = [queue_of(one) for one in sent if isinstance(one, LaunchContainer)]
-    assert (len(queues), len(set(queues))) == (2, tenants)
+    assert len(queues) == 2
+    assert len(set(queues)) == tenants
     assert {one.launch.tenant for one in sent if isinstance(one, StartCheck)} == set(queues)

@@ -172,7 +172,9 @@ def test_the_master_learns_of_an_end_at_once_although_the_window_is_full() -> No
 
     told = add(streams, stream, TaskState.KILLED)
 
-    assert told is not None and (told.status.update_id, told.latest_state) == ("t.0:0", "KILLED")
+    assert told is not None
+    assert told.status.update_id == "t.0:0"
+    assert told.latest_state == "KILLED"
 
 
 def test_the_record_of_the_fullest_stream_can_be_stored() -> None:

@@ -274,7 +274,8 @@ def test_a_lost_link_voids_offers_and_operations_and_searches_again() -> None:
 
     assert [call[0] for call in bench.calls[-3:]] == ["on_rescinded", "on_operation", "on_disconnected"]
     assert bench.calls[-3][1:] == (OfferId("m-O2"),)
-    assert (bench.calls[-2][1].ok, bench.calls[-2][1].reason) == (False, "unknown")
+    assert bench.calls[-2][1].ok is False
+    assert bench.calls[-2][1].reason == "unknown"
     assert [e.name for e in effects if isinstance(e, SetTimer)] == ["subscribe"]
     assert not bench.framework.connected
 
@@ -290,7 +291,9 @@ def test_tasks_accepted_without_a_master_are_dropped_with_a_status() -> None:
     bench.timer("deferred")
 
     (dropped,) = bench.calls[-1][1:]
-    assert (dropped.task_id, dropped.state, dropped.reason) == ("t1", TaskState.DROPPED, Reason.INVALID_OFFERS)
+    assert dropped.task_id == "t1"
+    assert dropped.state == TaskState.DROPPED
+    assert dropped.reason == Reason.INVALID_OFFERS
     assert not bench.framework.tasks
 
 
@@ -722,7 +725,9 @@ def test_stop_ends_when_nobody_confirms() -> None:
     assert isinstance(effects[-1], Stop)
     (kept,) = [e.record for e in effects if isinstance(e, Persist)]
     assert isinstance(kept, SubscriptionRecord)
-    assert (kept.framework_id, kept.ending) == (FRAMEWORK, False)  # it may be taken up again
+    # it may be taken up again
+    assert kept.framework_id == FRAMEWORK
+    assert kept.ending is False
 
 
 def test_a_teardown_is_completed_after_a_crash() -> None:

@@ -179,7 +179,9 @@ def test_an_operation_without_an_answer_is_unknown_after_a_minute() -> None:
     later(bench, 1)
 
     ((result,),) = bench.framework.named("on_operation")  # type: ignore[attr-defined]
-    assert (result.operation_id, result.ok, result.reason) == ("launch-1", False, "unknown")
+    assert result.operation_id == "launch-1"
+    assert result.ok is False
+    assert result.reason == "unknown"
 
 
 def test_a_file_that_does_not_come_is_given_up_on_after_a_minute() -> None:
@@ -190,7 +192,8 @@ def test_a_file_that_does_not_come_is_given_up_on_after_a_minute() -> None:
     later(bench, ANSWER_LIMIT_US)
 
     name, file = bench.calls[-1]
-    assert (name, isinstance(file, FileData) and "did not answer" in file.error) == ("on_file", True)
+    assert name == "on_file"
+    assert (isinstance(file, FileData) and "did not answer" in file.error) is True
     late = FileData(file.operation_id, 0, 1, b"x")
     bench.get(late, Address("tcp://10.0.1.1:5051/agent"))
     assert (name, file) == bench.calls[-1]
@@ -209,7 +212,8 @@ def test_older_news_of_a_task_that_a_reconciliation_declared_ended_is_only_ackno
     assert [Acknowledge(FRAMEWORK, AGENT, TaskId("t1"), UpdateId("t1.c:0"))] == sent(effects)
     assert calls == len(bench.calls)
     bench.get(Update(FRAMEWORK, replace(ended, update_id=UpdateId("t1.c:1"))))
-    assert (bench.calls[-1][0], bench.calls[-1][1].state) == ("on_update", TaskState.FINISHED)
+    assert bench.calls[-1][0] == "on_update"
+    assert bench.calls[-1][1].state == TaskState.FINISHED
 
 
 @pytest.mark.parametrize("end", sorted(TERMINAL))

@@ -48,4 +48,6 @@ def test_the_oldest_run_is_forgotten_first() -> None:
     for run in "abc":
         deliveries.is_new(f"{run}:0")
 
-    assert (len(deliveries), deliveries.is_new("c:0"), deliveries.is_new("a:0")) == (2, False, True)
+    assert len(deliveries) == 2
+    assert deliveries.is_new("c:0") is False
+    assert deliveries.is_new("a:0") is True

@@ -58,14 +58,13 @@ def test_an_agent_gets_the_next_id_once_the_registry_has_it() -> None:
     first, second = world.agent("a"), world.agent("b")
 
     cluster = world.master.led.facts.cluster_id
-    assert (f"{cluster}-S0", f"{cluster}-S1") == (first, second)
+    assert f"{cluster}-S0" == first
+    assert f"{cluster}-S1" == second
     registered = world.one(A, Registered)
-    assert (cluster, 1, 25_000, ()) == (
-        registered.cluster_id,
-        registered.term,
-        registered.ping_timeout_ms,
-        registered.missing_tasks,
-    )
+    assert cluster == registered.cluster_id
+    assert registered.term == 1
+    assert registered.ping_timeout_ms == 25_000
+    assert registered.missing_tasks == ()
     assert kept(world, first).registration == "reg-a"
 
 
@@ -88,7 +87,8 @@ def test_an_agent_without_the_clusters_key_is_refused() -> None:
     world.deliver(A, register(world), "somebody")
 
     refused = world.one(A, Refused)
-    assert (refused.reason, refused.fatal) == ("unauthorized", True)
+    assert refused.reason == "unauthorized"
+    assert refused.fatal is True
     assert refused.text == "RegisterAgent needs the cluster's key; 'somebody' holds another"
 
 
@@ -257,7 +257,9 @@ def test_an_agent_that_misses_its_pings_is_unreachable_and_its_tasks_with_it() -
     assert [m.reason for m in sent if isinstance(m, Rescind)] == ["agent-lost"]
     assert [agent_id] == [m.agent_id for m in sent if isinstance(m, AgentLost)]
     [status] = world.updates()
-    assert (status.state, status.reason, status.update_id) == (TaskState.UNREACHABLE, Reason.AGENT_REMOVED, "")
+    assert status.state == TaskState.UNREACHABLE
+    assert status.reason == Reason.AGENT_REMOVED
+    assert status.update_id == ""
     assert status.unreachable_since_us == kept(world, agent_id).since_us
     assert world.master.cluster.frameworks[framework].tasks == {}
     world.agent("b")
@@ -325,7 +327,8 @@ def test_an_unreachable_agent_returns_with_its_tasks() -> None:
     assert kept(world, agent_id).state == "admitted"
     sent = list(world.inbox[F])  # type: ignore[index]
     [status] = world.updates()
-    assert (status.state, status.reason) == (TaskState.RUNNING, Reason.AGENT_REREGISTERED)
+    assert status.state == TaskState.RUNNING
+    assert status.reason == Reason.AGENT_REREGISTERED
     assert status.message == "Unreachable agent reregistered"
     assert [o.resources for m in sent for o in getattr(m, "offers", ())] == [FOUR - ONE]
 
@@ -340,7 +343,8 @@ def test_a_task_that_does_not_come_back_with_its_agent_is_asked_for_and_its_id_i
 
     assert ((framework, "t"),) == world.one(A, Registered).missing_tasks
     entry = world.master.cluster.frameworks[framework]
-    assert (dict(entry.unreachable), world.master.cluster.unreachable_on) == ({}, {})
+    assert dict(entry.unreachable) == {}
+    assert world.master.cluster.unreachable_on == {}
     assert [task.state for task in entry.completed] == [TaskState.DROPPED]
     offers = world.offers()
     world.update(framework, agent_id, TaskState.DROPPED)
@@ -506,7 +510,8 @@ def test_a_killed_master_finds_its_cluster_again_and_tasks_run_on() -> None:
     assert framework == world.framework(framework_id=framework)
     assert agent_id == world.agent(agent_id=agent_id, tasks=[report(framework)], cluster=cluster)
 
-    assert (cluster, 2) == (world.master.led.facts.cluster_id, world.master.term)
+    assert cluster == world.master.led.facts.cluster_id
+    assert world.master.term == 2
     assert world.master.cluster.frameworks[framework].tasks[TaskId("t")].state == TaskState.RUNNING
     assert [offer.resources for offer in world.offers()] == [FOUR - ONE]
     assert f"{cluster}-S1" == world.agent("b")
@@ -549,7 +554,8 @@ def test_an_agent_marked_gone_is_shut_down_for_ever() -> None:
     assert world.one("peer:cli/client", OperationResult).ok
     assert world.one(A, ShutdownAgent).text == GONE_TEXT
     [status] = world.updates()
-    assert (status.state, status.reason) == (TaskState.GONE_BY_OPERATOR, Reason.AGENT_REMOVED_BY_OPERATOR)
+    assert status.state == TaskState.GONE_BY_OPERATOR
+    assert status.reason == Reason.AGENT_REMOVED_BY_OPERATOR
     world.deliver(A, register(world, agent_id=agent_id))
     assert world.one(A, ShutdownAgent).text == GONE_TEXT
     world.deliver(A, register(world))
@@ -574,7 +580,8 @@ def test_marking_an_unknown_agent_gone_is_refused() -> None:
     world.deliver("peer:cli/client", MarkAgentGone(OperationId("g"), AgentId("x")))
 
     refused = world.one("peer:cli/client", Refused)
-    assert (refused.reason, refused.operation_id) == ("unknown-agent", "g")
+    assert refused.reason == "unknown-agent"
+    assert refused.operation_id == "g"
 
 
 def test_removed_frameworks_are_forgotten_but_no_lasting_host() -> None:
@@ -591,7 +598,8 @@ def test_removed_frameworks_are_forgotten_but_no_lasting_host() -> None:
     world.advance(4 * 3_600_000)
 
     assert set(world.kept) == {"starts", "cluster", "events/cluster", "events/frameworks", f"agent/{agent_id}"}
-    assert (list(world.master.cluster.inactive_agents), world.master.cluster.removed) == ([agent_id], {})
+    assert list(world.master.cluster.inactive_agents) == [agent_id]
+    assert world.master.cluster.removed == {}
 
 
 @pytest.mark.slow

@@ -37,7 +37,8 @@ def test_frameworks_and_jobs_that_arrive_together_stay_within_the_limit() -> Non
         sim.world.add_host(f"c{number}", principal="ann").spawn("c", partial(Requester, sim, request)).start()
     sim.run(5)
 
-    assert (len(sim.leader.cluster.frameworks), sim.leader.cluster.batch_count) == (5, 3)
+    assert len(sim.leader.cluster.frameworks) == 5
+    assert sim.leader.cluster.batch_count == 3
     assert titles(sim) == [
         ("critical", "framework-limit", "The cluster refuses new jobs other than batches"),
         ("warning", "batch-limit", "The cluster refuses new batches"),

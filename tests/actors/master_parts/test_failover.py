@@ -85,7 +85,9 @@ def test_connected_peers_are_told_the_new_leader_at_once() -> None:
 
     for where in (agent, framework):
         refused = world.one(where, Refused)
-        assert (refused.reason, refused.leader, refused.fatal) == ("not-leading", NEXT, False)
+        assert refused.reason == "not-leading"
+        assert refused.leader == NEXT
+        assert refused.fatal is False
     assert not world.master.leading
 
 
@@ -97,7 +99,9 @@ def test_pending_requests_are_answered_when_leadership_is_lost() -> None:
     world.deliver(REGISTRY, Following(Term(2), NEXT), "local")
 
     refused = world.one(CLI, Refused)
-    assert ("deposed", NEXT, OperationId("w")) == (refused.reason, refused.leader, refused.operation_id)
+    assert refused.reason == "deposed"
+    assert refused.leader == NEXT
+    assert OperationId("w") == refused.operation_id
 
 
 def test_a_former_leaders_timers_touch_nothing() -> None:
@@ -136,7 +140,9 @@ def test_an_operator_who_waits_for_a_framework_is_answered_when_the_lead_is_lost
     depose(world)
 
     result = world.one(CLI, OperationResult)
-    assert (OperationId("i"), False, "unavailable") == (result.operation_id, result.ok, result.reason)
+    assert OperationId("i") == result.operation_id
+    assert not result.ok
+    assert result.reason == "unavailable"
 
 
 def test_a_reelected_leader_makes_all_peers_register_again() -> None:
@@ -149,8 +155,10 @@ def test_a_reelected_leader_makes_all_peers_register_again() -> None:
 
     for where in ("tcp://a:1/agent", "peer:f/framework"):
         refused = world.one(where, Refused)
-        assert (refused.reason, refused.leader) == ("not-leading", "tcp://m:1/master")
-    assert (world.master.leading, world.master.term) == (True, 2)
+        assert refused.reason == "not-leading"
+        assert refused.leader == "tcp://m:1/master"
+    assert world.master.leading is True
+    assert world.master.term == 2
 
 
 def test_a_refusal_of_an_earlier_terms_proposal_does_not_depose() -> None:
@@ -161,7 +169,8 @@ def test_a_refusal_of_an_earlier_terms_proposal_does_not_depose() -> None:
     late = ProposalRefused(OperationId("of-an-earlier-term-P1"), "stale-term", "it is term 3")
     world.deliver(REGISTRY, late, "local")
 
-    assert (world.master.leading, world.master.term) == (True, 3)
+    assert world.master.leading is True
+    assert world.master.term == 3
 
 
 def test_a_timer_of_an_earlier_term_does_not_delay_one_of_this_term() -> None:
@@ -203,7 +212,8 @@ def test_offers_of_an_earlier_term_are_void() -> None:
     world.accept(framework_id, [old.offer_id], task("t"))
 
     [status] = world.updates()
-    assert (status.state, status.reason) == (TaskState.DROPPED, Reason.INVALID_OFFERS)
+    assert status.state == TaskState.DROPPED
+    assert status.reason == Reason.INVALID_OFFERS
 
 
 # -- deadlines of frameworks ------------------------------------------------------------------------------------------
@@ -436,7 +446,9 @@ def test_a_registration_for_another_term_is_not_accepted() -> None:
     world.deliver(where, late)
 
     refused = world.one(where, Refused)
-    assert (refused.reason, refused.leader, refused.term) == ("other-term", "tcp://m:1/master", 3)
+    assert refused.reason == "other-term"
+    assert refused.leader == "tcp://m:1/master"
+    assert refused.term == 3
     assert not world.master.cluster.agents[agent_id].registered
     world.framework("f", framework_id=framework)
     world.deliver("peer:f/framework", Reconcile(framework, ((TaskId("t"), agent_id),)))
@@ -479,7 +491,8 @@ def test_a_follower_names_the_leader_of_the_newest_term() -> None:
     world.deliver("tcp://a:1/agent", RegisterAgent(world.agent_info("a"), "reg-a"))
 
     refused = world.one("tcp://a:1/agent", Refused)
-    assert (refused.leader, refused.term) == (NEXT, 3)
+    assert refused.leader == NEXT
+    assert refused.term == 3
 
 
 def test_an_agents_first_registration_needs_no_term_and_is_not_accepted_later() -> None:

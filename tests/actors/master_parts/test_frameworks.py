@@ -57,7 +57,8 @@ def test_a_framework_gets_the_next_id_and_its_principal_from_the_link() -> None:
     framework = answer.framework_id
     assert re.fullmatch(f"{world.master.led.facts.cluster_id}-0000-[0-9a-f]{{10}}", framework)
     assert Subscribed(framework, world.master.led.facts.cluster_id, world.master.term, OperationId("o")) == answer
-    assert (kept(world, framework).info.principal, kept(world, framework).deadline_us) == ("ann", 0)
+    assert kept(world, framework).info.principal == "ann"
+    assert kept(world, framework).deadline_us == 0
 
 
 def test_a_repeated_subscribe_makes_no_second_framework() -> None:
@@ -97,7 +98,8 @@ def test_an_invalid_info_is_refused_by_field(info: dict[str, Any], suppressed: t
 
     [refused] = subscribe(world, info=info, suppressed_roles=suppressed)
 
-    assert (refused.reason, refused.fatal) == ("invalid", True)
+    assert refused.reason == "invalid"
+    assert refused.fatal is True
     assert text in refused.text
 
 
@@ -125,8 +127,10 @@ def test_an_unknown_or_foreign_framework_id_is_refused() -> None:
     [unknown] = subscribe(world, framework_id=FrameworkId("x-0000"))
     [foreign] = subscribe(world, "bob", "peer:bob/framework", framework_id=answer.framework_id)
 
-    assert (unknown.reason, unknown.fatal) == ("removed", True)
-    assert (foreign.reason, foreign.fatal) == ("unauthorized", True)
+    assert unknown.reason == "removed"
+    assert unknown.fatal is True
+    assert foreign.reason == "unauthorized"
+    assert foreign.fatal is True
 
 
 def test_an_address_alone_speaks_for_no_framework() -> None:
@@ -159,12 +163,16 @@ def test_the_newest_connection_wins_and_keeps_the_tasks() -> None:
     world.framework("f", framework, node="peer:new")
 
     refused = world.one(F, Refused)
-    assert (refused.reason, refused.fatal, refused.text) == ("failed-over", True, "Framework failed over")
+    assert refused.reason == "failed-over"
+    assert refused.fatal is True
+    assert refused.text == "Framework failed over"
     assert list(world.master.cluster.frameworks[framework].tasks) == ["t"]
     [new_offer] = world.offers("new")
-    assert (old_offer.resources, False) == (new_offer.resources, new_offer.offer_id == old_offer.offer_id)
+    assert old_offer.resources == new_offer.resources
+    assert new_offer.offer_id != old_offer.offer_id
     world.deliver(F, Reconcile(framework))
-    assert (world.one(F, Refused).reason, refused.fatal) == ("failed-over", True)
+    assert world.one(F, Refused).reason == "failed-over"
+    assert refused.fatal is True
 
 
 @pytest.mark.parametrize("successor", ["scheduler-2@h:2", ""])
@@ -178,7 +186,9 @@ def test_a_replaced_driver_does_not_evict_its_connected_successor(successor: str
 
     [refused] = subscribe(world, where="peer:other/old", yields=True, **again)
 
-    assert (refused.reason, refused.text, refused.fatal) == ("failed-over", "Framework failed over", True)
+    assert refused.reason == "failed-over"
+    assert refused.text == "Framework failed over"
+    assert refused.fatal is True
     assert world.master.cluster.frameworks[framework].address == F
     world.deliver(F, Unsubscribe(framework))
     assert isinstance(subscribe(world, where="peer:other/old", yields=True, **again)[0], Subscribed)
@@ -204,7 +214,9 @@ def test_a_changed_info_is_written_down_first_and_the_user_stays() -> None:
     subscribe(world, info=changed, framework_id=framework)
 
     info = kept(world, framework).info
-    assert (info.roles, info.user, info.failover_timeout_ms) == (("ads",), "", 5)
+    assert info.roles == ("ads",)
+    assert info.user == ""
+    assert info.failover_timeout_ms == 5
     assert world.scheduling.state.frameworks[framework].roles == {"ads"}
 
 
@@ -250,7 +262,9 @@ def test_a_framework_that_does_not_come_back_is_removed_with_its_tasks() -> None
     world.framework("g")
     assert total(offer.resources for offer in world.offers("g")) == FOUR
     [refused] = subscribe(world, framework_id=framework)
-    assert (refused.reason, refused.fatal, refused.text) == ("removed", True, EXPIRED)
+    assert refused.reason == "removed"
+    assert refused.fatal is True
+    assert refused.text == EXPIRED
     assert [(row["task_id"], row["state"], row["reason"]) for row in world.ask("tasks")] == [
         ("t", "KILLED", "FRAMEWORK_REMOVED")
     ]
@@ -350,7 +364,8 @@ def test_teardown_by_itself_by_an_operator_or_by_its_owner(sender: str, principa
     world.deliver(sender, Teardown(answer.framework_id, OperationId("t"), "finished"), principal)
 
     assert OperationResult(OperationId("t"), True) == world.one(sender, OperationResult)
-    assert (kept(world, answer.framework_id).removed, kept(world, answer.framework_id).outcome) == (True, "finished")
+    assert kept(world, answer.framework_id).removed is True
+    assert kept(world, answer.framework_id).outcome == "finished"
     assert ([] if sender == F else ["removed"]) == [m.reason for m in world.take(F, Refused)]
 
 
@@ -417,7 +432,8 @@ def test_only_the_registry_says_which_framework_is_unknown(message: Any) -> None
     asked = message(FrameworkInfo("f"), framework_id=unknown) if message is Subscribe else message(unknown)
     world.deliver(F, asked)
     refused = world.one(F, Refused)
-    assert (refused.reason, refused.fatal) == ("removed", True)
+    assert refused.reason == "removed"
+    assert refused.fatal is True
     assert refused.text == "Framework c0-0009 is not known here: removed long ago, or of another cluster"
 
     world.registry_answers = False

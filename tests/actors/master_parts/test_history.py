@@ -45,9 +45,13 @@ def test_what_ended_before_a_failover_is_shown_as_before() -> None:
     world.deliver("tcp://a:1/agent", RecalledTasks(agent_id, (task,)))
 
     (row,) = world.ask("tasks", task_id="t")
-    assert (row["state"], row["message"], row["name"]) == ("FAILED", "Command exited with status 3", "job")
-    assert (row["launched_us"], row["updated_us"]) == (task.history[0][0], task.history[-1][0])
-    assert (row["container_id"], row["agent_address"]) == ("t.1", "tcp://a:1/agent")
+    assert row["state"] == "FAILED"
+    assert row["message"] == "Command exited with status 3"
+    assert row["name"] == "job"
+    assert row["launched_us"] == task.history[0][0]
+    assert row["updated_us"] == task.history[-1][0]
+    assert row["container_id"] == "t.1"
+    assert row["agent_address"] == "tcp://a:1/agent"
     (why,) = world.ask("why", task_id="t")
     assert [step["state"] for step in why["history"]] == ["STAGING", "FAILED"]
 
@@ -78,7 +82,8 @@ def test_a_running_task_keeps_its_start() -> None:
     world.agent(agent_id=agent_id, tasks=[report(framework, history=history)])
 
     (row,) = world.ask("tasks", task_id="t")
-    assert (row["launched_us"], row["updated_us"]) == (began_us, began_us + 1)
+    assert row["launched_us"] == began_us
+    assert row["updated_us"] == began_us + 1
 
 
 LONG = "Command exited with status 3" + " and said much" * 10
@@ -109,7 +114,8 @@ def test_how_a_task_ended_is_known_as_soon_as_its_agent_is_back_and_is_told_once
     world.agent(agent_id=agent_id, tasks=[mine])
 
     (row,) = world.ask("tasks", task_id="t")
-    assert (row["state"], row["message"]) == ("FAILED", LONG[:BRIEF_TEXT])
+    assert row["state"] == "FAILED"
+    assert row["message"] == LONG[:BRIEF_TEXT]
     for number, (_, state, _, text) in enumerate((running, failed)):
         status = replace(status_of("t", TaskState(state), agent_id, number), message=text)
         world.deliver("tcp://a:1/agent", Update(framework, status, "FAILED"))
@@ -141,7 +147,8 @@ def test_updates_that_a_registration_left_out_do_not_hide_the_newest(state: Task
         world.deliver("tcp://a:1/agent", Update(framework, status, state))
 
     (row,) = world.ask("tasks", task_id="t")
-    assert (row["state"], row["message"]) == (state, "the newest")
+    assert row["state"] == state
+    assert row["message"] == "the newest"
 
 
 def test_an_agents_times_are_converted_to_the_leaders_clock() -> None:
@@ -314,7 +321,9 @@ def test_a_task_that_was_removed_before_it_was_heard_of_is_one_task() -> None:
     world.deliver("tcp://a:1/agent", RecalledTasks(agent_id, (ended(world, framework),), unasked=True))
 
     (row,) = world.ask("tasks")
-    assert (row["state"], row["container_id"]) == ("KILLED", "t.1")  # and its output is found
+    # and its output is found
+    assert row["state"] == "KILLED"
+    assert row["container_id"] == "t.1"
 
 
 @pytest.mark.parametrize("is_removed", [False, True])

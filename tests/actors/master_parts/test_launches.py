@@ -42,7 +42,8 @@ def test_an_executor_needs_its_own_resources_also_among_many_equal_tasks() -> No
 
     sent, refused = launched(first, large, *others)
 
-    assert (len(sent), list(refused)) == (4, ["large"])
+    assert len(sent) == 4
+    assert list(refused) == ["large"]
 
 
 def test_a_queued_task_without_a_predecessor_is_launched_normally() -> None:
@@ -53,7 +54,8 @@ def test_a_queued_task_without_a_predecessor_is_launched_normally() -> None:
 def test_the_owners_limit_drops_a_group_whole(group: str, count: int, expected: int) -> None:
     sent, refused = launched(*(task(f"t{n}", group=group) for n in range(count)), max_tasks_per_principal=2)
 
-    assert (len(sent), len(refused)) == (expected, count - expected)
+    assert len(sent) == expected
+    assert len(refused) == count - expected
     assert all("max_tasks_per_principal (2)" in text for text in refused.values())
 
 

@@ -102,7 +102,8 @@ def test_a_deposed_master_forgets_and_a_new_term_starts_afresh() -> None:
     assert [refused.reason for refused in world.take(A, Refused)] == ["not-leading"] * 2
     records = world.registry.state.records()
     world.deliver(REGISTRY, Leading(Term(3), world.registry.state.cluster.cluster_id, records), "local")  # type: ignore[union-attr]
-    assert (agent_id, 3) == (next(iter(world.master.cluster.agents)), world.master.term)
+    assert agent_id == next(iter(world.master.cluster.agents))
+    assert world.master.term == 3
     assert framework in world.scheduling.state.frameworks
 
 
@@ -113,7 +114,8 @@ def test_a_stale_term_deposes_the_leader() -> None:
 
     assert world.one(F, Refused).reason == "not-leading"
     world.advance(1_000)
-    assert (world.master.leading, world.master.term) == (True, 2)
+    assert world.master.leading is True
+    assert world.master.term == 2
 
 
 def registry_context(world: World) -> Context:
@@ -145,7 +147,9 @@ def test_past_the_deadline_the_outcome_is_unknown_and_the_repeat_is_harmless() -
 
     world.advance(20_000)
     refused = world.one(F, Refused)
-    assert (refused.reason, refused.fatal, refused.operation_id) == ("unavailable", False, "o")
+    assert refused.reason == "unavailable"
+    assert refused.fatal is False
+    assert refused.operation_id == "o"
     assert refused.text == "The registry did not answer within 20000 ms: the outcome is unknown"
     world.registry_answers = True
     world.advance(20_000)
@@ -162,10 +166,8 @@ def test_a_full_table_refuses_by_name() -> None:
     world.deliver("peer:g/framework", Subscribe(FrameworkInfo("g")))
 
     refused = world.one("peer:g/framework", Refused)
-    assert (
-        refused.reason,
-        refused.text,
-    ) == ("full", "1 operations wait for the registry, which is the limit; ask again")
+    assert refused.reason == "full"
+    assert refused.text == "1 operations wait for the registry, which is the limit; ask again"
 
 
 def test_a_peer_that_left_during_a_write_does_not_count_as_connected() -> None:
@@ -184,7 +186,8 @@ def test_a_peer_that_left_during_a_write_does_not_count_as_connected() -> None:
     assert framework.recorded_deadline_us > world.now_us
     [agent] = world.master.cluster.agents.values()
     assert not agent.connected
-    assert (world.take(F, Subscribed), world.take(A, Registered)) == ([], [])
+    assert world.take(F, Subscribed) == []
+    assert world.take(A, Registered) == []
 
 
 def test_an_agent_being_marked_is_not_registered_until_that_is_done() -> None:
@@ -210,7 +213,8 @@ def test_marking_waits_for_a_registration_that_is_being_written() -> None:
     world.deliver(CLI, MarkAgentGone(OperationId("g"), agent_id))
 
     result = world.one(CLI, OperationResult)
-    assert (result.ok, result.reason) == (False, "unavailable")
+    assert result.ok is False
+    assert result.reason == "unavailable"
 
 
 def test_proposals_carry_the_term_and_an_id_of_this_master() -> None:
@@ -222,7 +226,9 @@ def test_proposals_carry_the_term_and_an_id_of_this_master() -> None:
 
     [(to, proposal)] = ctx.sent()
     assert isinstance(proposal, Propose)
-    assert (REGISTRY, 4, f"{master.led.facts.master_id}-P1") == (to, proposal.term, proposal.operation_id)
+    assert to == REGISTRY
+    assert proposal.term == 4
+    assert f"{master.led.facts.master_id}-P1" == proposal.operation_id
     assert master.cluster.weights[Role("r")] == 7
 
 
@@ -267,7 +273,8 @@ def test_operators_need_the_clusters_key(message: SetRoleWeight | MarkAgentGone)
     world.deliver(CLI, message, "somebody")
 
     refused = world.one(CLI, Refused)
-    assert ("unauthorized", message.operation_id) == (refused.reason, refused.operation_id)
+    assert refused.reason == "unauthorized"
+    assert message.operation_id == refused.operation_id
 
 
 def test_queries_need_no_operator_rights() -> None:

@@ -70,7 +70,8 @@ def test_an_offer_leaves_once() -> None:
 def test_offers_lapse_in_the_order_they_were_made() -> None:
     offers = outstanding()
 
-    assert (offers.next_expiry_us(), offers.expired(999, 9)) == (1_000, [])
+    assert offers.next_expiry_us() == 1_000
+    assert offers.expired(999, 9) == []
     assert len(offers.expired(1_000, 9)) == 5
     assert offers.expired(1_000, 2) == ["m-O0", "m-O1"]
     assert [o.offer.offer_id for o in offers.after(2, 9)] == ["m-O3", "m-O4"]

@@ -155,7 +155,8 @@ def test_long_accepts_that_are_under_way_have_a_limit_on_memory(monkeypatch: pyt
         one_turn(world, void)
 
     refused = world.one(F, Refused)
-    assert (refused.reason, refused.about) == ("full", "Accept")
+    assert refused.reason == "full"
+    assert refused.about == "Accept"
 
 
 def test_many_offers_are_declined_in_portions() -> None:
@@ -298,7 +299,8 @@ def test_an_agent_with_many_tasks_is_lost_between_other_messages() -> None:
     assert world.take(AGENT, Registered) == [], "it is judged anew when it is known to be lost"
     world.advance(100)
 
-    assert (first, first + len(world.take(F, Update))) == (PORTION, KNOWN)
+    assert first == PORTION
+    assert first + len(world.take(F, Update)) == KNOWN
     assert world.one("peer:cli/client", OperationResult).ok
     assert world.one(AGENT, ShutdownAgent).end_tasks
 

@@ -72,7 +72,8 @@ def test_a_warning_is_shown_while_its_cause_lasts() -> None:
 
     [row] = world.ask("status")
     assert row["warnings"][0] == "h1, h2, h3 and 1 more: tasks are not kept apart"
-    assert (len(row["warnings"]), row["warnings"][-1]) == (11, "and 1 other warnings: see `agents --json`")
+    assert len(row["warnings"]) == 11
+    assert row["warnings"][-1] == "and 1 other warnings: see `agents --json`"
     assert {agent["isolation"] for agent in world.ask("agents")} == {"process"}
     for name in ("h1", "h2", "h3", "h4"):
         world.lose_link(f"tcp://{name}:1")
@@ -88,9 +89,11 @@ def test_unreachable_agents_do_not_count_as_capacity() -> None:
 
     [row] = world.ask("status")
 
-    assert (before["resources"], before["used"]) == (queries.amounts(FOUR + FOUR), queries.amounts(ONE))
+    assert before["resources"] == queries.amounts(FOUR + FOUR)
+    assert before["used"] == queries.amounts(ONE)
     assert row["agents"] == {"active": 1, "disconnected": 1, "recovering": 0, "unreachable": 0, "gone": 0}
-    assert (row["resources"], row["used"]) == (queries.amounts(FOUR), {})
+    assert row["resources"] == queries.amounts(FOUR)
+    assert row["used"] == {}
     assert [task["framework_id"] for task in world.ask("tasks")] == [framework]
 
 
@@ -106,7 +109,9 @@ def test_agents_of_every_state() -> None:
     rows = world.ask("agents")
 
     assert [(lost, "unreachable"), (agent_id, "active")] == [(row["agent_id"], row["state"]) for row in rows]
-    assert (1, 1, queries.amounts(ONE + ONE)) == (rows[1]["tasks"], rows[1]["executors"], rows[1]["used"])
+    assert rows[1]["tasks"] == 1
+    assert rows[1]["executors"] == 1
+    assert queries.amounts(ONE + ONE) == rows[1]["used"]
     assert [lost] == [row["agent_id"] for row in world.ask("agents", state="unreachable")]
 
 
@@ -134,12 +139,10 @@ def test_offers_and_roles() -> None:
     [offer] = world.ask("offers")
     roles = world.ask("roles")
 
-    assert (framework, agent_id, "ads", queries.amounts(FOUR)) == (
-        offer["framework_id"],
-        offer["agent_id"],
-        offer["role"],
-        offer["resources"],
-    )
+    assert framework == offer["framework_id"]
+    assert agent_id == offer["agent_id"]
+    assert offer["role"] == "ads"
+    assert queries.amounts(FOUR) == offer["resources"]
     assert [(r["role"], r["weight_milli"], r["frameworks"]) for r in roles] == [("ads", 1_000, 1), ("web", 1_000, 1)]
 
 
@@ -244,7 +247,9 @@ def test_bad_questions(query: Query, text: str) -> None:
     world.deliver(CLI, query)
 
     refused = world.one(CLI, Refused)
-    assert ("invalid", text, "q") == (refused.reason, refused.text, refused.operation_id)
+    assert refused.reason == "invalid"
+    assert text == refused.text
+    assert refused.operation_id == "q"
 
 
 # -- why
@@ -258,7 +263,8 @@ def test_why_tells_a_tasks_history() -> None:
 
     [row] = world.ask("why", task_id="t")
 
-    assert (row["kind"], row["state"]) == ("task", "FAILED")
+    assert row["kind"] == "task"
+    assert row["state"] == "FAILED"
     assert [step["state"] for step in row["history"]] == ["STAGING", "RUNNING", "FAILED"]
 
 

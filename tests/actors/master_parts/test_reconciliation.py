@@ -131,12 +131,10 @@ def test_a_history_keeps_its_beginning_and_its_end() -> None:
     for n in range(100):
         note(entry.history, n, TaskState.RUNNING, "", "x" * 1_000)
 
-    assert (
-        len(entry.history),
-        entry.history[0][1],
-        entry.history[-1][0],
-        len(entry.history[-1][3]),
-    ) == (MAX_HISTORY, "STAGING", 99, 500)
+    assert len(entry.history) == MAX_HISTORY
+    assert entry.history[0][1] == "STAGING"
+    assert entry.history[-1][0] == 99
+    assert len(entry.history[-1][3]) == 500
 
 
 # -- pending
@@ -168,7 +166,8 @@ def test_only_so_many_requests_wait_for_one_operation() -> None:
     for n in range(MAX_REQUESTS + 1):
         pending.join(operation, request(f"n{n}"))
 
-    assert (len(operation.requests), operation.requests[0].sender) == (MAX_REQUESTS, "n1/x")
+    assert len(operation.requests) == MAX_REQUESTS
+    assert operation.requests[0].sender == "n1/x"
 
 
 def test_operations_are_bounded_closed_once_and_overdue_in_order() -> None:
@@ -176,11 +175,14 @@ def test_operations_are_bounded_closed_once_and_overdue_in_order() -> None:
     first, second = (pending.open(s, OperationId(s), COMMAND, at) for s, at in (("a", 0), ("b", 500)))
 
     assert pending.open("c", OperationId("c"), COMMAND, 500) is None
-    assert (pending.about("a"), 1_000) == (first, pending.next_deadline_us())
+    assert pending.about("a") == first
+    assert pending.next_deadline_us() == 1_000
     assert [first] == pending.overdue(1_000)
     assert pending.next_deadline_us() == 1_500
-    assert (second, None) == (pending.close(OperationId("b")), pending.close(OperationId("b")))
-    assert (len(pending), pending.about("b")) == (1, None)
+    assert second == pending.close(OperationId("b"))
+    assert pending.close(OperationId("b")) is None
+    assert len(pending) == 1
+    assert pending.about("b") is None
 
 
 def test_a_lost_link_removes_its_waiting_requests() -> None:

@@ -115,7 +115,8 @@ def test_the_parts_of_a_lost_link_and_the_largest_above_the_limit_are_forgotten(
     world.deliver(B, RegistrationPart(1, 70, b"", is_last=True))
     world.deliver(A, last)
 
-    assert (len(world.take(A, Registered)), world.take(B, Refused)) == (1, [])
+    assert len(world.take(A, Registered)) == 1
+    assert world.take(B, Refused) == []
 
 
 def test_parts_gain_a_sender_nothing_that_a_whole_registration_would_not() -> None:
@@ -143,4 +144,5 @@ def test_an_agent_that_lacks_more_tasks_than_a_reply_names_must_register_again(m
 
     reply, ping = world.inbox[A]  # type: ignore[index]
     assert isinstance(reply, Registered) and reply.missing_tasks == reply.launched
-    assert (len(reply.launched), ping) == (2, Ping(world.master.term, connected=False))
+    assert len(reply.launched) == 2
+    assert ping == Ping(world.master.term, connected=False)

@@ -48,12 +48,14 @@ def test_a_newer_job_runs_on_under_any_leader_until_its_owner_cancels_it(earlier
     sim.run(700)
     assert ask(sim, Teardown(job, OperationId("other")), "bob").reason == "unauthorized"
     release(sim)
-    assert (containers(sim), problems(sim)) == (before, ["job-newer-than-backup"])
+    assert containers(sim) == before
+    assert problems(sim) == ["job-newer-than-backup"]
     assert sum(sim.leader.cluster.in_use(agent).millicpus() for agent in sim.leader.cluster.agents.values()) == 1_000
 
     data_of(ask(sim, Teardown(job, OperationId("own"))))
     sim.run(30)
-    assert (containers(sim), problems(sim)) == (set(), [])
+    assert containers(sim) == set()
+    assert problems(sim) == []
 
 
 def test_the_planted_bug_of_ending_unknown_jobs_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -84,8 +86,10 @@ def test_older_jobs_keep_their_newer_tasks(seed: int) -> None:
 
     restore(sim, backup)
     release(sim)
-    assert (containers(sim), problems(sim)) == (before, ["copies-newer-than-backup"])
+    assert containers(sim) == before
+    assert problems(sim) == ["copies-newer-than-backup"]
 
     instruct(sim, service, "apply", spec=latest)
     assert outcome(sim, batch) == "finished"
-    assert (instruct(sim, service)["ready"], problems(sim)) == (4, [])
+    assert instruct(sim, service)["ready"] == 4
+    assert problems(sim) == []

@@ -60,18 +60,24 @@ def test_a_task_lives_from_offer_to_acknowledged_end() -> None:
     agent_id = world.agent()
     framework = world.framework()
     [offer] = world.offers()
-    assert (agent_id, "a", "*", FOUR) == (offer.agent_id, offer.hostname, offer.role, offer.resources)
+    assert agent_id == offer.agent_id
+    assert offer.hostname == "a"
+    assert offer.role == "*"
+    assert offer.resources == FOUR
 
     world.launch(framework, [offer], task("t"))
     run = world.one(A, RunTasks)
-    assert ((task("t"),), "*", 1) == (run.tasks, run.role, run.term)
+    assert (task("t"),) == run.tasks
+    assert run.role == "*"
+    assert run.term == 1
 
     world.update(framework, agent_id, TaskState.RUNNING, number=0)
     assert [s.state for s in world.updates()] == [TaskState.RUNNING]
     world.acknowledge(framework, agent_id, number=0)
     world.update(framework, agent_id, TaskState.FINISHED, number=1)
     [end] = world.updates()
-    assert (end.state, end.update_id) == (TaskState.FINISHED, "t.c:1")
+    assert end.state == TaskState.FINISHED
+    assert end.update_id == "t.c:1"
     world.acknowledge(framework, agent_id, number=1)
 
     acknowledged = [m.update_id for m in world.take(A, AcknowledgeUpdate)]
@@ -101,7 +107,8 @@ def test_resources_come_free_with_the_latest_state_and_are_offered_in_the_same_t
 
     sent = world.inbox[Address(F)]
     update = next(m for m in sent if isinstance(m, Update))
-    assert (update.status.state, update.latest_state) == (TaskState.RUNNING, "")
+    assert update.status.state == TaskState.RUNNING
+    assert update.latest_state == ""
     assert [offer.resources for offer in world.offers()] == [ONE]
     assert len(world.master.cluster.frameworks[framework].tasks) == 1
 
@@ -118,7 +125,8 @@ def test_an_offer_nobody_answers_is_rescinded() -> None:
     world.advance(1_100)
 
     rescind = world.one(F, Rescind)
-    assert ((offer.offer_id,), "timed-out") == (rescind.offer_ids, rescind.reason)
+    assert (offer.offer_id,) == rescind.offer_ids
+    assert rescind.reason == "timed-out"
     world.advance(5_100)
     assert len(world.offers()) == 1
 
@@ -330,7 +338,10 @@ def test_a_bad_task_is_an_error_and_the_others_are_launched() -> None:
     text = "1 of 3 tasks refused: Task uses no resources"
     assert OperationResult(OperationId("o"), False, "invalid", text) in sent
     [(task_id, state, reason, message)] = drops(world)
-    assert (task_id, state, reason, message) == ("bad", "ERROR", "TASK_INVALID", "Task uses no resources")
+    assert task_id == "bad"
+    assert state == "ERROR"
+    assert reason == "TASK_INVALID"
+    assert message == "Task uses no resources"
     assert [row["text"] for row in world.ask("why", task_id="bad")] == ["Task uses no resources"]
 
 
@@ -411,7 +422,8 @@ def test_an_executor_is_counted_once_and_offered_as_running() -> None:
     world.launch(framework, world.offers(), task("t1", executor=executor()), task("t2", executor=executor()))
 
     [offer] = world.offers()
-    assert (offer.resources, offer.executor_ids) == (FOUR - ONE - ONE - HALF, ("e",))
+    assert offer.resources == FOUR - ONE - ONE - HALF
+    assert offer.executor_ids == ("e",)
     for task_id in ("t1", "t2"):
         world.update(framework, agent_id, TaskState.FAILED, task_id)
     world.deliver(A, ExecutorLost(agent_id, ExecutorId("e"), 1, framework_id=framework))
@@ -427,7 +439,8 @@ def test_another_executor_under_the_same_id_is_an_error() -> None:
     world.launch(framework, world.offers(), task("t1", executor=executor()), other)
 
     [(task_id, state, _, text)] = drops(world)
-    assert (task_id, state) == ("t2", "ERROR")
+    assert task_id == "t2"
+    assert state == "ERROR"
     assert text == "ExecutorInfo is not compatible with existing ExecutorInfo with same ExecutorID: 'e'"
 
 
@@ -554,7 +567,9 @@ def test_a_framework_that_comes_back_hears_at_once_what_it_has_not_acknowledged(
     world.framework(framework_id=framework)
 
     [status] = world.updates()
-    assert (status.state, status.update_id, status.after_update_id) == (TaskState.FINISHED, "t.c:1", "")
+    assert status.state == TaskState.FINISHED
+    assert status.update_id == "t.c:1"
+    assert status.after_update_id == ""
 
 
 def test_an_end_that_is_told_once_waits_for_the_framework() -> None:
@@ -603,10 +618,14 @@ def test_an_update_whose_predecessor_was_lost_does_not_count_as_delivered() -> N
     world.update(framework, agent_id, TaskState.FINISHED, number=1, after=0)
 
     entry = world.master.cluster.frameworks[framework].tasks[TaskId("t")]
-    assert (entry.state, entry.forwarded, entry.waiting) == (TaskState.FINISHED, TaskState.STAGING, [])
+    assert entry.state == TaskState.FINISHED
+    assert entry.forwarded == TaskState.STAGING
+    assert entry.waiting == []
     world.update(framework, agent_id, TaskState.RUNNING, number=0)
     world.update(framework, agent_id, TaskState.FINISHED, number=1, after=0)
-    assert (entry.forwarded, len(entry.waiting)) == (TaskState.FINISHED, 2)
+    entry = world.master.cluster.frameworks[framework].tasks[TaskId("t")]
+    assert entry.forwarded == TaskState.FINISHED
+    assert len(entry.waiting) == 2
 
 
 def test_a_repeated_update_is_passed_on_but_noted_once() -> None:
@@ -618,7 +637,8 @@ def test_a_repeated_update_is_passed_on_but_noted_once() -> None:
 
     assert len(world.updates()) == 2
     entry = world.master.cluster.frameworks[framework].tasks[TaskId("t")]
-    assert (len(entry.waiting), len(entry.history)) == (1, 2)
+    assert len(entry.waiting) == 1
+    assert len(entry.history) == 2
 
 
 # -- kill
@@ -658,7 +678,9 @@ def test_kill_of_an_unknown_task_is_answered_like_a_question() -> None:
     sent = world.inbox[Address(F)]
     assert next(m.reason for m in sent if isinstance(m, OperationResult)) == "unknown-task"
     [status] = world.updates()
-    assert (status.state, status.reason, status.update_id) == (TaskState.UNKNOWN, Reason.RECONCILIATION, "")
+    assert status.state == TaskState.UNKNOWN
+    assert status.reason == Reason.RECONCILIATION
+    assert status.update_id == ""
 
 
 def test_kill_with_the_wrong_agent_is_ignored() -> None:
@@ -677,7 +699,8 @@ def test_an_operator_kills_by_task_id() -> None:
     world.deliver("peer:cli/client", KillByOperator(OperationId("k"), TaskId("t"), grace_ms=0))
 
     order = world.one(A, KillTask)
-    assert (order.grace_ms, order.killed_by) == (0, "cluster")
+    assert order.grace_ms == 0
+    assert order.killed_by == "cluster"
     assert world.take("peer:cli/client", OperationResult) == [], "the agent may not have heard of it"
     world.deliver(A, KillTaken(order.framework_id, order.task_id))
     assert world.one("peer:cli/client", OperationResult).ok
@@ -702,7 +725,8 @@ def test_an_order_that_no_agent_confirms_is_refused_and_repeated() -> None:
         world.advance(1_100)
 
     result = world.one("peer:cli/client", OperationResult)
-    assert (result.ok, result.reason) == (False, "unavailable")
+    assert result.ok is False
+    assert result.reason == "unavailable"
     assert "has not confirmed" in result.text
     assert not world.master.led.kills.orders
 
@@ -810,7 +834,8 @@ def test_nothing_is_done_in_the_name_of_somebody_else() -> None:
         world.deliver("peer:evil/framework", message, principal="evil")
 
         refused = world.one("peer:evil/framework", Refused)
-        assert ("not-subscribed", type(message).__name__) == (refused.reason, refused.about)
+        assert refused.reason == "not-subscribed"
+        assert type(message).__name__ == refused.about
     assert world.take(A, KillTask) == []
 
 

@@ -72,5 +72,6 @@ def test_of_very_many_kills_each_has_its_turn() -> None:
 
     first, second = due_kills(a), due_kills(a)
 
-    assert (len(first), first[0]) == (MAX_DOUBTS, (F, "t0", 0))
+    assert len(first) == MAX_DOUBTS
+    assert first[0] == (F, "t0", 0)
     assert (F, f"t{MAX_DOUBTS}", MAX_DOUBTS) == second[0]

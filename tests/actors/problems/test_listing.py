@@ -59,9 +59,12 @@ def test_a_crash_loop_names_the_exit_status_and_an_undone_update_is_not_to_be_un
     sim.run(30)
 
     loop, update = rows(sim, "problems")
-    assert (loop["severity"], loop["kind"], loop["count"]) == ("critical", "service-failing", 2)
+    assert loop["severity"] == "critical"
+    assert loop["kind"] == "service-failing"
+    assert loop["count"] == 2
     assert "status 3" in loop["text"] and loop["command"].startswith("mesos-actor logs --stderr loop.0.")
-    assert (update["severity"], update["command"]) == ("warning", "mesos-actor service history web")
+    assert update["severity"] == "warning"
+    assert update["command"] == "mesos-actor service history web"
 
     instruct(sim, web, "apply", spec=WEB)  # as the remedy says
     sim.run(5)
@@ -209,7 +212,8 @@ def test_why_names_a_limit_even_if_the_hosts_are_full_too() -> None:
     web = submit(sim, "service", WEB | {"cpus": 3, "role": "eng/web"})
     sim.run(5)
     framework, host = rows(sim, "why", framework_id=web)
-    assert (framework["limit"], host["reason"]) == ("role 'eng' consumes cpus:3 of its limit of 4", "too-small")
+    assert framework["limit"] == "role 'eng' consumes cpus:3 of its limit of 4"
+    assert host["reason"] == "too-small"
 
     ask(sim, UpdateQuotas(OperationId("r"), (Quota(Role("eng"), limits={"cpus": 6_000}),)), "cluster")
     assert "limit" not in rows(sim, "why", framework_id=web)[0]

@@ -61,7 +61,8 @@ def test_a_broken_host_is_withheld_from_a_batch_and_is_tried_again_less_and_less
     hosts.sim.run(5)
 
     (problem,) = rows(hosts.sim, "problems")
-    assert (problem["kind"], problem["command"]) == ("agent-withheld", "mesos-actor cordon host2")
+    assert problem["kind"] == "agent-withheld"
+    assert problem["command"] == "mesos-actor cordon host2"
     assert "status 1" in problem["text"]
     assert outcome(hosts.sim, batch) == "finished"
     assert hosts.events() == ["agent-withheld"] * 3  # for 10, 20 and 40 s
@@ -74,7 +75,8 @@ def test_without_the_quarantine_the_same_host_takes_attempt_after_attempt() -> N
     hosts.batch("work", "ann")
     hosts.sim.run(5)
 
-    assert (hosts.launches["work"] > 50, titles(hosts.sim)) == (True, [])
+    assert hosts.launches["work"] > 50
+    assert titles(hosts.sim) == []
 
 
 def quarantined(hosts: Hosts, *principals: str) -> bool:
@@ -100,7 +102,9 @@ def test_independent_frameworks_quarantine_a_host_for_all_until_an_operator_rele
     before = hosts.launches.total()
     ask(hosts.sim, UncordonAgent(OperationId("u"), hosts.last.agent_id), "cluster")
     hosts.sim.run(1)
-    assert (titles(hosts.sim), hosts.events()[-1], hosts.launches.total()) == ([], "agent-released", before + 2)
+    assert titles(hosts.sim) == []
+    assert hosts.events()[-1] == "agent-released"
+    assert hosts.launches.total() == before + 2
 
 
 @pytest.mark.slow
@@ -110,7 +114,8 @@ def test_a_repaired_host_returns_by_itself() -> None:
     hosts.failing.clear()
     hosts.sim.run(25)
 
-    assert (titles(hosts.sim), hosts.sim.leader.cluster.suspects) == ([], {})
+    assert titles(hosts.sim) == []
+    assert hosts.sim.leader.cluster.suspects == {}
 
 
 @pytest.mark.slow
@@ -154,7 +159,8 @@ def test_work_that_fails_everywhere_sets_no_host_aside(rate: float) -> None:
     hosts.sim.run(3 if rate == 1 else 12)
 
     assert hosts.launches["random"] > 15
-    assert (hosts.events(), titles(hosts.sim)) == ([], [])
+    assert hosts.events() == []
+    assert titles(hosts.sim) == []
 
 
 def test_a_host_that_ends_batch_after_batch_at_their_first_failure_is_reported() -> None:

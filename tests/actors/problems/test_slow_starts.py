@@ -43,7 +43,8 @@ def test_the_problem_lasts_until_the_task_starts() -> None:
 
     world.deliver("tcp://a:1/agent", Pong(agent_id, slow_starts=starts))
     [problem] = hanging(world)
-    assert (problem["title"], problem["text"]) == ("1 task of f cannot start", f"On a, {CAUSE}.")
+    assert problem["title"] == "1 task of f cannot start"
+    assert problem["text"] == f"On a, {CAUSE}."
 
     world.update(framework_id, agent_id, TaskState.RUNNING)
     assert hanging(world) == []

@@ -132,7 +132,8 @@ def test_waiting_jobs_follow_new_limits_and_hosts_also_after_a_failover() -> Non
 
     order(sim, role("lab"))
     sim.add_agent("cpus:2;mem:1024", {"partition": "big"})
-    assert (limits_by_host(sim, long), limits_by_host(sim, wide)) == ({2: 200}, {3: 80})
+    assert limits_by_host(sim, long) == {2: 200}
+    assert limits_by_host(sim, wide) == {3: 80}
 
 
 class Evader(Framework):

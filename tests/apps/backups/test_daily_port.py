@@ -32,11 +32,13 @@ def test_only_a_leader_backs_up_once_a_day_and_again_after_a_hang(monkeypatch: p
     assert [starts_after(pause_us) for pause_us in (TICK_US, RETRY_US, DAY_US)] == [1, 1, 2]
 
     child.returncode = None
-    assert [starts_after(DAY_US), starts_after(TIME_LIMIT_US)] == [3, 3]
+    assert starts_after(DAY_US) == 3
+    assert starts_after(TIME_LIMIT_US) == 3
     assert child.kill.called and "within an hour" in outlet.send.call_args.args[1].text
 
     child.returncode = -9
-    assert [starts_after(TICK_US), starts_after(TICK_US)] == [4, 4]
+    assert starts_after(TICK_US) == 4
+    assert starts_after(TICK_US) == 4
     child.returncode = 0
     assert starts_after(RETRY_US) == 5
     assert outlet.send.call_args.args[1].text == ""

@@ -84,10 +84,12 @@ def test_an_option_is_passed_on_or_refused(
 
     if option in FITTING[kind]:
         ((called, values),) = applied
-        assert (status, called) == (0, kind)
+        assert status == 0
+        assert called == kind
         assert ("eng" if option == "--role=eng" else True) in values
     else:
-        assert (status, applied) == (2, [])
+        assert status == 2
+        assert applied == []
         assert f"{option.partition('=')[0]} is not for a {kind.value}" in capsys.readouterr().err
 
 

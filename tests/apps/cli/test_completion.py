@@ -54,4 +54,5 @@ def test_bash_gets_the_names(
         app.run([])
 
     out, err = capsys.readouterr()
-    assert (out.split(), err) == (offered.split(), "")
+    assert out.split() == offered.split()
+    assert err == ""

@@ -122,7 +122,8 @@ def test_a_cluster_that_is_away_is_told_apart_from_a_failure(
         run([*command.split(), *where, *arguments])
 
     written = capfd.readouterr()
-    assert (ended.value.code, len(written.err.splitlines())) == (Exit.AWAY, 1), written
+    assert ended.value.code == Exit.AWAY, written
+    assert len(written.err.splitlines()) == 1, written
 
 
 def test_every_status_has_its_line_in_the_table() -> None:

@@ -223,7 +223,8 @@ def cli(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> C
 
 
 def failed(ended: Ended, status: int, words: str) -> None:
-    assert (ended.status, ended.out) == (status, ""), ended
+    assert ended.status == status, ended
+    assert ended.out == "", ended
     assert ended.err.startswith("mesos-actor: "), ended
     assert len(ended.err.splitlines()) == 1, ended
     assert words in ended.err, ended
@@ -338,13 +339,15 @@ def test_options_before_the_subcommand_are_refused_not_ignored(cli: Cli, replica
 def test_transfer_chooses_the_most_up_to_date_master(cli: Cli, replicas: Replicas) -> None:
     ended = cli("masters", "transfer", "--masters", "h2:5050")
 
-    assert (ended.status, ended.out) == (0, "h3:5050 leads\n"), ended
+    assert ended.status == 0, ended
+    assert ended.out == "h3:5050 leads\n", ended
 
 
 def test_transfer_to_a_master_asks_the_leader_once(cli: Cli, replicas: Replicas) -> None:
     ended = cli("masters", "transfer", "H2", "--masters", "h3:5050")
 
-    assert (ended.status, ended.out) == (0, "h2:5050 leads\n"), ended
+    assert ended.status == 0, ended
+    assert ended.out == "h2:5050 leads\n", ended
     assert [(to, m.to) for to, m in replicas.asked if isinstance(m, TransferLeadership)] == [("h1:5050", "h2:5050")]
 
 
@@ -386,7 +389,10 @@ def test_show_counts_and_lists_what_is_replicated(cli: Cli, replicas: Replicas) 
 def test_registry_show_prints_json(cli: Cli, replicas: Replicas) -> None:
     data = json.loads(cli("registry", "show", "--json").out)
 
-    assert (data["index"], data["term"], data["source"], data["leader"]) == (40, 3, "h1:5050", "h1:5050")
+    assert data["index"] == 40
+    assert data["term"] == 3
+    assert data["source"] == "h1:5050"
+    assert data["leader"] == "h1:5050"
     assert data["cluster"]["key_fingerprint"] == "k"
     assert [row["framework_id"] for row in data["frameworks"]] == ["c-0000", "c-0001"]
     assert [(row["principal"], row["frameworks"], row["removed"]) for row in data["accounts"]] == [("ann", 1, 1)]
@@ -490,7 +496,8 @@ def test_export_writes_a_file_that_only_its_owner_reads(cli: Cli, replicas: Repl
     file.write_text("older")
     ended = cli("registry", "export", str(file))
 
-    assert (ended.status, ended.out) == (0, ""), ended
+    assert ended.status == 0, ended
+    assert ended.out == "", ended
     assert ended.err == (
         f"exported cluster c as of index 40: 1 masters, 1 agents, 2 frameworks, 1 weights; digest {digest(BACKUP)}\n"
     )
@@ -506,7 +513,8 @@ def test_export_to_standard_output_is_the_file_alone(cli: Cli, replicas: Replica
 def test_a_stale_export_warns(cli: Cli, replicas: Replicas) -> None:
     ended = cli("registry", "export", "--stale", "--masters", "h2:5050")
 
-    assert (ended.status, ended.out) == (0, TEXT.decode())
+    assert ended.status == 0
+    assert ended.out == TEXT.decode()
     assert "warning: from h2:5050, leader heard 31 ms ago: this may lack" in ended.err
 
 
@@ -533,7 +541,9 @@ def test_export_from_a_disk_warns(cli: Cli, tmp_path: Path, monkeypatch: pytest.
     (tmp_path / place).mkdir(parents=True)
     ended = cli("registry", "export", "--work-dir", str(tmp_path))
 
-    assert (ended.status, ended.out, read) == (0, TEXT.decode(), [tmp_path / place])
+    assert ended.status == 0
+    assert ended.out == TEXT.decode()
+    assert read == [tmp_path / place]
     assert (
         "the backup may lack changes that the other masters acknowledged,"
         " and may hold changes that were never acknowledged" in ended.err

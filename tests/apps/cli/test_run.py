@@ -110,7 +110,8 @@ def test_output_that_went_with_its_agent_is_no_success(capfd: Capture) -> None:
     bench.sim.until(lambda: not bench.run.unfinished, 60)
     bench.sim.agents[0].crash()
 
-    assert (bench.status(), bench.run.outcome) == (Exit.OUTPUT_LOST, "finished")
+    assert bench.status() == Exit.OUTPUT_LOST
+    assert bench.run.outcome == "finished"
     assert "the rest of t.0's stdout cannot be read from its host" in capfd.readouterr().err
 
 
@@ -134,7 +135,8 @@ def test_launches_wait_for_unread_output_and_its_loss_is_no_success(
     bench.sim.run(7)
 
     assert 20 <= bench.launches() <= 24
-    assert (bench.status(), bench.run.outcome) == (status, "finished")
+    assert bench.status() == status
+    assert bench.run.outcome == "finished"
 
 
 def test_a_full_standard_output_is_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -174,7 +176,8 @@ def test_an_attempt_that_follows_no_failure_continues_the_file(tmp_path: Path) -
     bench.until_running()
     next(agent for agent in bench.sim.agents if agent.running()).crash()
 
-    assert (bench.status(), (tmp_path / "log").read_text()) == (0, "01")
+    assert bench.status() == 0
+    assert (tmp_path / "log").read_text() == "01"
 
 
 def test_progress_tells_the_time_that_is_left(capfd: Capture) -> None:
@@ -199,7 +202,8 @@ def test_a_task_that_takes_its_agents_with_it_is_given_up(capfd: Capture) -> Non
     bench.until_running()
     next(agent for agent in bench.sim.agents if agent.running()).crash()
 
-    assert (bench.status(), bench.launches()) == (Exit.NO_STATUS, 1)
+    assert bench.status() == Exit.NO_STATUS
+    assert bench.launches() == 1
     assert "t.0 is not launched again" in capfd.readouterr().err
 
 
@@ -211,7 +215,8 @@ def test_a_drain_uses_no_retry_but_a_kill_by_a_person_ends_the_run() -> None:
     bench.sim.until(lambda: bool(second.running()), 60)
     bench.sim.clients.ask(lambda operation_id: KillByOperator(operation_id, TaskId("t.0.1")))
 
-    assert (bench.status(), bench.launches()) == (128 + 15, 2)
+    assert bench.status() == 128 + 15
+    assert bench.launches() == 2
 
 
 def test_what_has_not_finished_is_named_with_its_item(capfd: Capture) -> None:
@@ -230,7 +235,8 @@ def test_what_has_not_finished_is_named_with_its_item(capfd: Capture) -> None:
 def test_max_running_holds_and_one_failure_too_many_ends_the_rest() -> None:
     bench = Bench(lambda _: Run(duration_us=1_000_000, exit_status=4), instances=9, max_running=1, max_failures=2)
 
-    assert (bench.status(), bench.launches()) == (4, 3)
+    assert bench.status() == 4
+    assert bench.launches() == 3
     assert bench.run.outcome == (
         "failed: t.0: Command exited with status 4; 3 instances failed; the rest was stopped by --max-failures 2"
     )
@@ -241,7 +247,9 @@ def test_short_instances_are_queued_on_the_agent_and_each_runs_once() -> None:
     bench, accepts = Bench(lambda _: Run(duration_us=1_000), instances=300), list[Any]()
     bench.sim.world.listen(Accept, lambda _host, message: accepts.append(message))
 
-    assert (bench.status(), bench.launches(), bench.run.unfinished) == (0, 300, set())
+    assert bench.status() == 0
+    assert bench.launches() == 300
+    assert bench.run.unfinished == set()
     assert any(launch.queued_indexes for accept in accepts for launch in accept.operations)
 
 
@@ -253,7 +261,8 @@ def test_a_gang_runs_again_as_a_whole(retries: int, status: int, launches: int) 
 
     bench = Bench(runs, instances=3, gang=True, retries=retries)
 
-    assert (bench.status(), bench.launches()) == (status, launches)
+    assert bench.status() == status
+    assert bench.launches() == launches
 
 
 @pytest.mark.parametrize("peer_status", [0, 1])
@@ -263,7 +272,8 @@ def test_a_gang_that_loses_a_rank_runs_again_whatever_its_peer_exits_with(peer_s
     bench.until_running()
     bench.sim.clients.ask(lambda operation_id: KillByOperator(operation_id, task_id=TaskId("t.0")))
 
-    assert (bench.status(), bench.launches()) == (0, 4)
+    assert bench.status() == 0
+    assert bench.launches() == 4
 
 
 def test_instances_that_are_cancelled_have_neither_finished_nor_failed() -> None:
@@ -274,7 +284,8 @@ def test_instances_that_are_cancelled_have_neither_finished_nor_failed() -> None
         bench.sim.clients.ask(lambda operation_id, data=data: Instruct(operation_id, bench.run.framework_id, data))  # type: ignore[misc]
         bench.sim.run(1)
 
-    assert (bench.status(), bench.launches()) == (Exit.NO_STATUS, 1)
+    assert bench.status() == Exit.NO_STATUS
+    assert bench.launches() == 1
     assert bench.run.outcome == "cancelled: 2 of its instances"
 
 
@@ -288,7 +299,9 @@ def test_an_interrupt_kills_first_and_leaves_at_the_second(times: int) -> None:
     for _ in range(times):
         bench.interrupt()
 
-    assert (bench.status(), bench.run.outcome, bench.run.left) == (Exit.INTERRUPTED, "cancelled: interrupted", [])
+    assert bench.status() == Exit.INTERRUPTED
+    assert bench.run.outcome == "cancelled: interrupted"
+    assert bench.run.left == []
     assert bench.running() == times - 1
 
 
@@ -307,7 +320,8 @@ def test_a_run_that_was_away_for_too_long_says_so(capfd: Capture) -> None:
     bench.until_running()
     bench.sim.faults.isolate(bench.host.name, for_s=620)
 
-    assert (bench.status(), bench.launches()) == (Exit.AWAY, 1)
+    assert bench.status() == Exit.AWAY
+    assert bench.launches() == 1
     assert capfd.readouterr().err.endswith(
         "10 min, which ends its work there; allow more time with --failover-timeout\n"
     )

@@ -67,7 +67,9 @@ def test_services_show_how_often_their_copies_have_failed(capsys: pytest.Capture
 
     heading, first, second = (line.split() for line in capsys.readouterr().out.splitlines())
     shown = dict(zip(heading, first, strict=True))
-    assert (shown["RUNNING"], shown["FAILURES"], shown["COPIES"]) == ("1/2", "5", "web.0.7,web.1.2")
+    assert shown["RUNNING"] == "1/2"
+    assert shown["FAILURES"] == "5"
+    assert shown["COPIES"] == "web.0.7,web.1.2"
     assert dict(zip(heading[:6], second, strict=False))["FAILURES"] == "0"
 
 

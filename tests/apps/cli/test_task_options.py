@@ -145,7 +145,9 @@ def test_standard_input_has_commands_or_a_spec(
         app.run(["submit", *words, "-"])
 
     (group,) = batch_spec(started[0]).task
-    assert (group.each, group.instances, float(group.cpus)) == (("true 1", "false"), 2, 0.5)
+    assert group.each == ("true 1", "false")
+    assert group.instances == 2
+    assert float(group.cpus) == 0.5
 
 
 def test_only_some_instances_run() -> None:

@@ -33,7 +33,9 @@ def test_a_file_is_read_by_offset_from_where_it_stands_and_stays_there(tmp_path:
 
         assert read == [InputRead(0, b"second\n"), InputRead(3, b"ond\n"), InputRead(7, b"")]
         assert file.tell() == 6
-        assert (source.here, source.repeatable, source.waits()) == (True, True, True)
+        assert source.here is True
+        assert source.repeatable is True
+        assert source.waits() is True
 
 
 def test_a_pipe_is_read_when_it_is_asked_for_only() -> None:
@@ -41,12 +43,15 @@ def test_a_pipe_is_read_when_it_is_asked_for_only() -> None:
     source, posted = begun(reader)
     assert not source.waits()
     os.write(writer, b"x")
-    assert (source.here, source.repeatable, source.waits()) == (True, False, True)
+    assert source.here is True
+    assert source.repeatable is False
+    assert source.waits() is True
     os.close(writer)
     source.read(0)
     source.read(1)
 
-    assert [posted.get(timeout=PATIENCE_S), posted.get(timeout=PATIENCE_S)] == [InputRead(0, b"x"), InputRead(1, b"")]
+    assert posted.get(timeout=PATIENCE_S) == InputRead(0, b"x")
+    assert posted.get(timeout=PATIENCE_S) == InputRead(1, b"")
     os.close(reader)
 
 
@@ -76,10 +81,8 @@ def test_a_terminal_of_nobodys_session_is_read() -> None:
     source.read(0)
     source.read(5)
 
-    assert [posted.get(timeout=PATIENCE_S), posted.get(timeout=PATIENCE_S)] == [
-        InputRead(0, b"line\n"),
-        InputRead(5, b""),
-    ]
+    assert posted.get(timeout=PATIENCE_S) == InputRead(0, b"line\n")
+    assert posted.get(timeout=PATIENCE_S) == InputRead(5, b"")
     os.close(master)
     os.close(terminal)
 
@@ -125,7 +128,9 @@ def test_a_progress_bar_is_shown_before_its_line_ends_and_each_state_once(states
 def test_a_plain_line_waits_for_its_end() -> None:
     lines = Lines()
 
-    assert (lines.feed(b"half "), lines.progress(), lines.feed(b"a line\n")) == ([], b"", [b"half a line"])
+    assert lines.feed(b"half ") == []
+    assert lines.progress() == b""
+    assert lines.feed(b"a line\n") == [b"half a line"]
 
 
 @pytest.mark.parametrize("unit", [b"x", b"\r", b"\rx"])

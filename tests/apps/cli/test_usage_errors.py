@@ -302,7 +302,8 @@ def test_nobody_answers(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped
     assert cli("init", "--key-dir", str(tmp_path / "keys")).status == 0
     ended = cli("status", "--masters", "127.0.0.1:1", "--timeout", "0.1", "--key-dir", str(tmp_path / "keys"))
 
-    assert (ended.status, ended.out) == (69, ""), ended
+    assert ended.status == 69, ended
+    assert ended.out == "", ended
     assert "no leading master answered within 0.1 s" in ended.err and "at 127.0.0.1:1;" in ended.err
     assert len(ended.err.splitlines()) == 1
 
@@ -331,7 +332,8 @@ def test_a_question_that_cannot_be_asked_blames_nobody_else(cli, tmp_path: Path,
 def test_keys_that_are_not_there(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
     ended = cli("status", "--key-dir", str(tmp_path / "none"))
 
-    assert (ended.status, ended.out) == (1, ""), ended
+    assert ended.status == 1, ended
+    assert ended.out == "", ended
     assert f"no key in {tmp_path / 'none'}: ask an operator for an invitation" in ended.err
 
 
@@ -351,7 +353,8 @@ def test_init_refuses_a_directory_that_every_other_command_would_refuse(cli, tmp
     (tmp_path / "open").mkdir(mode=0o755)
     ended = cli("init", *client, "--key-dir", str(tmp_path / "open"))
 
-    assert (ended.status, ended.out) == (1, ""), ended
+    assert ended.status == 1, ended
+    assert ended.out == "", ended
     assert f"is open to others (mode 0755): chmod 0700 {tmp_path / 'open'}" in ended.err
     assert list((tmp_path / "open").iterdir()) == []
 
@@ -368,7 +371,8 @@ def test_a_closed_output_pipe_is_not_a_failure() -> None:
     line = f"{sys.executable} -m mesos_actor --help | head -1 > /dev/null; echo ${{PIPESTATUS[0]}}"
     done = subprocess.run(["bash", "-c", line], capture_output=True, text=True, check=True)
 
-    assert (done.stdout, done.stderr) == ("0\n", "")
+    assert done.stdout == "0\n"
+    assert done.stderr == ""
 
 
 def test_the_help_has_one_line_for_each_command_at_80_columns(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]

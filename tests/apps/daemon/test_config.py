@@ -52,7 +52,8 @@ def test_the_default_is_a_one_host_cluster() -> None:
 
     assert config == StartConfig(hostname=socket.gethostname(), work_dir=config.work_dir)
     assert config.work_dir.is_absolute()
-    assert (config.sources, config.from_environment()) == ({}, {})
+    assert config.sources == {}
+    assert config.from_environment() == {}
     assert role_of(config, ()) == ProcessRole("both", 5_050)
 
 
@@ -65,8 +66,12 @@ def test_options_go_before_environment_before_file_before_defaults(file: Path) -
 
     config = load({"port": 3, "insecure": None}, environ, file)
 
-    assert (config.port, config.hostname, config.log_level, config.insecure) == (3, "e", "debug", False)
-    assert (config.master.offer_timeout_ms, config.master.max_agents) == (2_000, 7)
+    assert config.port == 3
+    assert config.hostname == "e"
+    assert config.log_level == "debug"
+    assert config.insecure is False
+    assert config.master.offer_timeout_ms == 2_000
+    assert config.master.max_agents == 7
     assert config.sources == {
         "port": "option --port",
         "hostname": "MESOS_ACTOR_HOSTNAME",
@@ -137,10 +142,13 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
     assert {*values} == {*config_module._READERS}
     assert msgspec.structs.replace(by_file, sources={}) == msgspec.structs.replace(by_options, sources={})
     assert msgspec.structs.replace(by_environment, sources={}) == msgspec.structs.replace(by_options, sources={})
-    assert (by_options.role_as, by_options.initialize, by_options.replace) == ("agent", False, True)
+    assert by_options.role_as == "agent"
+    assert by_options.initialize is False
+    assert by_options.replace is True
     assert str(by_options.resources) == "cpus:4"
     assert by_options.without == {"gpus"}
-    assert (by_options.isolation, by_options.cgroup_root) == ("cgroups", "/sys/fs/cgroup/mine")
+    assert by_options.isolation == "cgroups"
+    assert by_options.cgroup_root == "/sys/fs/cgroup/mine"
     assert by_options.containerizers == ("docker", "mine")
 
 
@@ -194,7 +202,9 @@ def test_toml_values_may_have_their_own_types(file: Path) -> None:
     config = load(file=file)
 
     assert config.masters == ("h1:5050", "[fd00::1]:5051")
-    assert (config.port, config.insecure, config.agent) == (0, True, {"max_tasks": 5})
+    assert config.port == 0
+    assert config.insecure is True
+    assert config.agent == {"max_tasks": 5}
 
 
 def test_the_file_may_be_named_by_option_or_environment(file: Path) -> None:
@@ -249,7 +259,8 @@ def test_durations_carry_their_unit(text: str, duration_ms: int) -> None:
 def test_a_name_with_its_unit_takes_a_bare_number() -> None:
     config = load({"master.offer_timeout_ms": 250}, {"MESOS_ACTOR_AGENT_UPDATE_RETRY_MS": "1000"})
 
-    assert (config.master.offer_timeout_ms, config.agent) == (250, {"update_retry_ms": 1_000})
+    assert config.master.offer_timeout_ms == 250
+    assert config.agent == {"update_retry_ms": 1_000}
 
 
 @pytest.mark.parametrize(
@@ -266,7 +277,8 @@ def test_sizes_may_carry_a_unit(value: object, size_bytes: int) -> None:
 def test_some_limits_may_be_zero() -> None:
     config = load({"master.max_completed_frameworks": 0, "agent.gc_delay": "0s"})
 
-    assert (config.master.max_completed_frameworks, config.agent) == (0, {"gc_delay_ms": 0})
+    assert config.master.max_completed_frameworks == 0
+    assert config.agent == {"gc_delay_ms": 0}
 
 
 def test_agent_settings_hold_what_was_given() -> None:
@@ -290,7 +302,8 @@ def test_resources_and_attributes_may_lie_in_files(tmp_path: Path) -> None:
 
     config = load({"resources": resources.as_uri(), "attributes": f"file://{attributes}"})
 
-    assert (str(config.resources), str(config.attributes)) == ("cpus:2.5", "rack:2")
+    assert str(config.resources) == "cpus:2.5"
+    assert str(config.attributes) == "rack:2"
 
 
 # -- refusals

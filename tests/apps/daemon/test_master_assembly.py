@@ -14,4 +14,6 @@ def test_each_run_gives_one_sample() -> None:
     core.allocate_all(0, random.Random(0))
 
     found = timer_metrics("t", core.run_times_ms)
-    assert (core.runs, found["t/count"], found["t/max"]) == (2, 2, max(core.run_times_ms))
+    assert core.runs == 2
+    assert found["t/count"] == 2
+    assert found["t/max"] == max(core.run_times_ms)

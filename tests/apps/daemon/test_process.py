@@ -35,7 +35,8 @@ def test_systemd_is_told_and_child_processes_are_not(monkeypatch: pytest.MonkeyP
 
         notify_ready(take_notify_socket())
 
-        assert (systemd.recv(100), "NOTIFY_SOCKET" in os.environ) == (b"READY=1", False)
+        assert systemd.recv(100) == b"READY=1"
+        assert "NOTIFY_SOCKET" not in os.environ
 
 
 RESOURCES = "cpus:1;mem:64;disk:64;ports:[1-2]"
@@ -167,7 +168,8 @@ def test_a_key_that_a_master_does_not_share_is_explained_once(tmp_path: Path) ->
         process.listener._on_report("handshakes_failed", {"node": "tcp://127.0.0.1:5050", "count": count})
 
     (line,) = log.events("not_admitted")
-    assert (line["level"], line["master"]) == ("error", "tcp://127.0.0.1:5050")
+    assert line["level"] == "error"
+    assert line["master"] == "tcp://127.0.0.1:5050"
     assert f"{tmp_path / 'mine'} does not hold this master's key" in line["text"]
     assert "--key-dir" in line["text"]
     assert len(log.events("handshakes_failed")) == 5
@@ -202,5 +204,6 @@ def test_a_one_host_cluster_runs_without_limits_and_warns(tmp_path: Path) -> Non
 
     choice = isolation_of(process)
 
-    assert (choice.name, "are not kept apart" in choice.warning) == ("process", True)
+    assert choice.name == "process"
+    assert "are not kept apart" in choice.warning
     assert len(log.events("isolation")) == 1

@@ -77,8 +77,12 @@ def test_only_a_peer_with_the_same_privileges_gets_descriptors_and_variables(use
         said = squatter.stdout.read()
 
     assert said.startswith("visited")
-    assert ("gained" in said, "swordfish" in said) == (restriction == "none", restriction == "none")
-    assert (ended.returncode, ended.stdout, ended.stderr) == (0, "hello\n", "")  # it has run by itself
+    assert ("gained" in said) == (restriction == "none")
+    assert ("swordfish" in said) == (restriction == "none")
+    # it has run by itself
+    assert ended.returncode == 0
+    assert ended.stdout == "hello\n"
+    assert ended.stderr == ""
 
 
 @pytest.mark.parametrize(

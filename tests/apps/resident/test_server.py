@@ -38,7 +38,8 @@ def test_the_second_command_starts_the_resident_which_inherits_nothing(user: Use
     ended = user.run(*SLURM, *HELLO, pass_fds=[writing], env=user.env | {"PASSWORD": "swordfish"})
     os.close(writing)
     with open(reading) as pipe:
-        assert (ended.stdout, pipe.read()) == ("hello\n", "")
+        assert ended.stdout == "hello\n"
+        assert pipe.read() == ""
 
     (pid,) = user.residents()
     assert b"swordfish" not in Path(f"/proc/{pid}/environ").read_bytes()
@@ -158,4 +159,5 @@ def test_the_resident_needs_headroom_below_every_limit(
     monkeypatch.setattr(room, "_MOUNT", tmp_path)
     monkeypatch.setattr(room, "_OWN_CGROUPS", tmp_path / "own")
 
-    assert (room.has_room(room.TO_START), room.has_room(room.TO_STAY)) == (may_start, may_stay)
+    assert room.has_room(room.TO_START) == may_start
+    assert room.has_room(room.TO_STAY) == may_stay

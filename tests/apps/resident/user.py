@@ -41,7 +41,8 @@ class User:
         """Return the pid of the resident that serves commands which are started through `prefix`."""
         before = set(self.residents())
         ended = self.run(*prefix, *SERVED_ONLY, "slurm", *HELLO)
-        assert (ended.returncode, ended.stdout) == (0, "hello\n"), ended
+        assert ended.returncode == 0, ended
+        assert ended.stdout == "hello\n", ended
         (pid,) = set(self.residents()) - before
         return pid
 

@@ -81,13 +81,15 @@ def test_an_unknown_column_is_refused_even_without_rows() -> None:
 
 
 def test_numbers_have_units_and_a_small_one_is_not_zero() -> None:
-    assert [usage("cpus", 3.4, 4), usage("mem", 16, 65536), usage("cpus", 0, 1500)] == [
-        "3.4/4",
-        "0.02/64 GiB",
-        "0/1500",
-    ]
-    assert [amount("mem", 512), amount("disk", 3 << 20), amount("cpus", 0.001)] == ["512 MiB", "3 TiB", "0.001"]
-    assert [size(1023), size(1024), size(5 << 40)] == ["1023 B", "1.0 KiB", "5.0 TiB"]
+    assert usage("cpus", 3.4, 4) == "3.4/4"
+    assert usage("mem", 16, 65536) == "0.02/64 GiB"
+    assert usage("cpus", 0, 1500) == "0/1500"
+    assert amount("mem", 512) == "512 MiB"
+    assert amount("disk", 3 << 20) == "3 TiB"
+    assert amount("cpus", 0.001) == "0.001"
+    assert size(1023) == "1023 B"
+    assert size(1024) == "1.0 KiB"
+    assert size(5 << 40) == "5.0 TiB"
 
 
 def test_the_most_serious_word_gives_the_colour() -> None:

@@ -43,8 +43,11 @@ def test_tasks_frameworks_and_logs_of_a_running_batch(shared: Cluster, tmp_path:
     following = shared.spawn_cli("logs", "-f", "look.0")
     errors = shared.spawn_cli("logs", "-f", "--stderr", "look.0")
 
-    assert (task["task_id"], task["resources"]) == ("look.0", {"cpus": 0.1, "mem": 16})
-    assert (framework["name"], framework["state"], framework["tasks"]) == ("looked-at", "active", 1)
+    assert task["task_id"] == "look.0"
+    assert task["resources"] == {"cpus": 0.1, "mem": 16}
+    assert framework["name"] == "looked-at"
+    assert framework["state"] == "active"
+    assert framework["tasks"] == 1
     assert "look.0" in shared.ok("tasks", "--agent", task["agent_id"])
     until(lambda: following.out() == "one\n", "what is there is shown at once")
     assert following.is_alive()
@@ -53,7 +56,8 @@ def test_tasks_frameworks_and_logs_of_a_running_batch(shared: Cluster, tmp_path:
     (tmp_path / "go").touch()
     assert following.ended().out == "one\ntwo\n"
     truncated = errors.ended()
-    assert (truncated.out, "has truncated its stderr" in truncated.err) == ("wrong\nno\n", True)
+    assert truncated.out == "wrong\nno\n"
+    assert "has truncated its stderr" in truncated.err
     shared.until_task("look.0", "FINISHED")
     assert shared.ok("logs", "--tail", "1", "look.0") == "two\n"
     steps = shared.json("why", "look.0")[0]["history"]
@@ -68,7 +72,9 @@ def test_filters_that_match_nothing_say_why(shared: Cluster) -> None:
         f"tasks --agent {agent} --state killing": f"no tasks match --agent {agent} --state killing\n",
     }.items():
         ended = shared.cli(*line.split())
-        assert (ended.status, ended.out, ended.err) == (0, "", words)
+        assert ended.status == 0
+        assert ended.out == ""
+        assert ended.err == words
 
 
 def test_kill_ends_a_task_and_its_batch_runs_it_again_without_a_retry(shared: Cluster, tmp_path: Path) -> None:
@@ -79,7 +85,8 @@ def test_kill_ends_a_task_and_its_batch_runs_it_again_without_a_retry(shared: Cl
     shared.ok("kill", "--grace", "0.5", "victim.0")
     ended = shared.cli("wait", framework_id)
 
-    assert (ended.status, ended.out) == (0, f"{framework_id} finished\n"), ended
+    assert ended.status == 0, ended
+    assert ended.out == f"{framework_id} finished\n", ended
     assert not is_alive(pid)
     assert "killed by the order of 'cluster'" in shared.ok("why", "victim.0")
 
@@ -97,7 +104,19 @@ def test_an_unknown_name_gives_status_1_and_one_line_in_every_command(shared: Cl
         "service scale nosuch 3": "there is no service 'nosuch'",
     }.items():
         ended = shared.cli(*line.split())
-        assert (ended.status, ended.out, len(ended.err.splitlines()), words in ended.err) == (1, "", 1, True), (
+        assert ended.status == 1, (
+            line,
+            ended,
+        )
+        assert ended.out == "", (
+            line,
+            ended,
+        )
+        assert len(ended.err.splitlines()) == 1, (
+            line,
+            ended,
+        )
+        assert words in ended.err, (
             line,
             ended,
         )
@@ -180,9 +199,10 @@ def test_endpoints_usage_and_files_of_a_task(shared: Cluster, tmp_path: Path) ->
         ("../../../../state.sqlite3", "state.sqlite3", 2),
     ):
         ended = shared.cli("logs", "--file", file, "page.0")
-        assert (ended.status, ended.out, len(ended.err.splitlines()), words in ended.err) == (expected, "", 1, True), (
-            ended
-        )
+        assert ended.status == expected, ended
+        assert ended.out == "", ended
+        assert len(ended.err.splitlines()) == 1, ended
+        assert words in ended.err, ended
 
 
 def test_an_agent_that_is_gone_may_not_come_back(cluster: Cluster) -> None:
@@ -211,11 +231,13 @@ def test_a_one_host_cluster_is_one_command(bare: Cluster) -> None:
     with pytest.raises(urllib.error.HTTPError) as answer:
         urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{bare.masters}/", timeout=30)
     with answer.value:
-        assert (answer.value.status, b"mesos-actor start --http on" in answer.value.read()) == (501, True)
+        assert answer.value.status == 501
+        assert b"mesos-actor start --http on" in answer.value.read()
     both.signal(signal.SIGINT)
 
     assert ready["as"] == "both"
-    assert (ended.status, ended.out) == (0, "hello\n"), ended
+    assert ended.status == 0, ended
+    assert ended.out == "hello\n", ended
     assert both.out().splitlines()[:3] == [
         f"ready: a one-host cluster at {bare.masters}",
         f"next, in another terminal: mesos-actor run --masters {bare.masters} --key-dir {bare.key_dir} -- echo hello",

@@ -42,7 +42,8 @@ def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, reque
     command = cluster.ok("invite", "agent").split()[1:]
     agent = cluster.spawn_cli(*command, "--work-dir", str(work_dir), "--resources", RESOURCES, env=UNSET)
     command = cluster.ok("invite", "user", "ann").split()[1:]
-    assert [laptop(*command).status, laptop(*command).status] == [0, 0]
+    assert laptop(*command).status == 0
+    assert laptop(*command).status == 0
     assert "used already" in laptop(*command, "--context", "second").err
     assert "second" not in laptop("context", "list").out
     assert cluster.spawn_cli("run", "--name", "t", "--", "echo", "hello", env=UNSET).ended().out == "hello\n"

@@ -37,7 +37,8 @@ def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_th
 
     for word in (framework_id, framework_id[:-3], str(job(bare, framework_id)["number"]), "counted", "cou"):
         logs = bare.cli("logs", word)
-        assert (logs.out, logs.err) == ("[t.0] out 0\n[t.1] out 1\n", "[t.0] err 0\n[t.1] err 1\n"), word
+        assert logs.out == "[t.0] out 0\n[t.1] out 1\n", word
+        assert logs.err == "[t.0] err 0\n[t.1] err 1\n", word
         assert bare.ok("logs", "-f", word).count("out") == 2
         assert bare.ok("wait", word) == f"{word} finished\n"
         assert "counted" in bare.ok("why", word)
@@ -63,7 +64,8 @@ def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_th
         (("signal", "counted", "HUP"), 1, "is finished and has no running task"),
     ):
         ended = bare.cli(*words)
-        assert (ended.status, text in ended.err) == (status, True), ended
+        assert ended.status == status, ended
+        assert text in ended.err, ended
 
 
 def test_logs_follows_tasks_that_start_later_and_finds_the_failed_attempts(shared: Cluster, tmp_path: Path) -> None:
@@ -91,7 +93,8 @@ def test_logs_follows_a_task_while_its_agent_is_away_for_longer_than_a_few_timeo
     cluster.file("go").touch()
 
     ended = following.ended()
-    assert (ended.status, ended.out) == (0, "before\nafter\n")
+    assert ended.status == 0
+    assert ended.out == "before\nafter\n"
 
 
 def test_logs_follow_catches_up_on_an_attempt_that_has_ended_with_its_host(cluster: Cluster) -> None:

@@ -45,7 +45,8 @@ def test_even_an_orphan_waits_for_the_reader_and_every_byte_arrives(bare: Cluste
         printed = first + run.stdout.read()
 
     is_whole = printed == subprocess.check_output(["seq", str(LINES)]) + b"end\n"
-    assert (run.returncode, is_whole) == (0, True)
+    assert run.returncode == 0
+    assert is_whole is True
 
 
 @pytest.mark.parametrize("closes_pipe", [False, True])
@@ -69,4 +70,5 @@ def test_a_run_that_is_ended_waits_neither_for_its_reader_nor_for_its_backlog(ba
         finally:
             run.kill()
 
-    assert (run.returncode, task.is_running()) == (141 if closes_pipe else 130, False)
+    assert run.returncode == (141 if closes_pipe else 130)
+    assert task.is_running() is False

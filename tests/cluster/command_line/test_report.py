@@ -62,7 +62,8 @@ def test_why_names_each_cause_with_its_items(bare: Cluster, tmp_path: Path, sett
     for command in ("why", "show"):
         printed = bare.ok(command, "sweep")
         assert expected in printed and "1 of 4 finished, 3 failed" in printed
-        assert ("4 tasks used" in printed, "keeps no history" in printed) == (has_history, not has_history)
+        assert ("4 tasks used" in printed) == has_history
+        assert ("keeps no history" in printed) == (not has_history)
 
 
 def test_a_launch_that_no_host_has_seen_has_its_cause(shared: Cluster) -> None:
@@ -72,7 +73,9 @@ def test_a_launch_that_no_host_has_seen_has_its_cause(shared: Cluster) -> None:
     report = report_of(shared, job)
 
     (group,) = report["failures"]
-    assert (group["count"], "never-set" in group["cause"], report["notes"]) == (2, True, [])
+    assert group["count"] == 2
+    assert "never-set" in group["cause"]
+    assert report["notes"] == []
 
 
 def test_errors_are_found_in_the_file_to_which_they_were_sent(shared: Cluster, tmp_path: Path) -> None:
@@ -82,7 +85,9 @@ def test_errors_are_found_in_the_file_to_which_they_were_sent(shared: Cluster, t
 
     assert group["last_line"].startswith("ZeroDivisionError")
     (example,) = group["examples"]
-    assert (example["name"], example["item"], example["error_file"]) == ("sweep.1", "lr=0", f"{tmp_path}/1.err")
+    assert example["name"] == "sweep.1"
+    assert example["item"] == "lr=0"
+    assert example["error_file"] == f"{tmp_path}/1.err"
 
 
 def test_every_number_of_a_chain_gives_the_newest_attempt_of_each_instance(shared: Cluster, tmp_path: Path) -> None:
@@ -92,7 +97,8 @@ def test_every_number_of_a_chain_gives_the_newest_attempt_of_each_instance(share
     (tmp_path / "mended").touch()
     second = shared.ok("submit", "--again", first, "--hold").strip()
     waiting = shared.cli("files", "cp", first, "stdout", str(tmp_path / "held"))
-    assert (waiting.status, "there is no task of sweep.1" in waiting.err) == (1, True)
+    assert waiting.status == 1
+    assert "there is no task of sweep.1" in waiting.err
 
     shared.ok("release", second)
     shared.ok("wait", second)
@@ -107,7 +113,9 @@ def test_every_number_of_a_chain_gives_the_newest_attempt_of_each_instance(share
         assert [task["state"] for task in shared.json("tasks", job)] == ["FINISHED"] * 3
         assert len(shared.json("tasks", "--all", job)) == 4
         report = report_of(shared, job)
-        assert (report["state"], report["instances"], report["failures"]) == ("finished", {"finished": 3}, [])
+        assert report["state"] == "finished"
+        assert report["instances"] == {"finished": 3}
+        assert report["failures"] == []
         assert "indexes" not in shared.ok("show", "--definition", job)
 
     until(lambda: {task["task_id"]: task.get("item") for task in shared.json("tasks", first)} == results, "the items")
@@ -132,7 +140,8 @@ def test_a_copy_keeps_its_shape_and_fails_if_only_one_instance_has_run(shared: C
 
     ended = shared.cli("files", "cp", job, "result", str(tmp_path / "copy"))
 
-    assert (ended.status, copied(tmp_path / "copy")) == (1, {"t.0": "1"})
+    assert ended.status == 1
+    assert copied(tmp_path / "copy") == {"t.0": "1"}
     assert "there is no task of t.1, t.2" in ended.err
 
 
@@ -142,7 +151,8 @@ def test_the_file_of_a_failed_instance_does_not_pass_for_a_result(shared: Cluste
 
     ended = shared.cli("files", "cp", job, "result", str(tmp_path / "copy"))
 
-    assert (ended.status, copied(tmp_path / "copy")) == (1, {"t.0": "0", "t.1": "1"})
+    assert ended.status == 1
+    assert copied(tmp_path / "copy") == {"t.0": "0", "t.1": "1"}
     assert "have not finished: t.1;" in ended.err
     shared.ok("files", "cp", f"{job}.1", "result", str(tmp_path / "one"))
 
@@ -153,7 +163,8 @@ def test_an_instance_without_the_file_gets_no_folder(shared: Cluster, tmp_path: 
 
     ended = shared.cli("files", "cp", job, "result", str(tmp_path / "copy"))
 
-    assert (ended.status, list(tmp_path.glob("copy/*"))) == (1, [tmp_path / "copy/t.0"])
+    assert ended.status == 1
+    assert list(tmp_path.glob("copy/*")) == [tmp_path / "copy/t.0"]
 
 
 def test_a_copy_names_the_results_on_a_silent_host_which_can_be_made_anew(cluster: Cluster, tmp_path: Path) -> None:
@@ -162,7 +173,8 @@ def test_a_copy_names_the_results_on_a_silent_host_which_can_be_made_anew(cluste
 
     ended = cluster.cli("files", "cp", "--timeout", "1s", job, "result", str(tmp_path / "copy"))
 
-    assert (ended.status, list(tmp_path.glob("copy/*"))) == (1, [])
+    assert ended.status == 1
+    assert list(tmp_path.glob("copy/*")) == []
     assert "result of sweep.1 on h1: " in ended.err and "no answer about sweep.0, sweep.1;" in ended.err
 
     cluster.start_agent("h2")
@@ -178,7 +190,8 @@ def test_a_copy_from_a_failed_run_does_not_pass_for_whole(shared: Cluster, tmp_p
 
     ended = shared.cli("files", "cp", "cut", "stdout", str(tmp_path))
 
-    assert (ended.status, "may not have run" in ended.err) == (1, True)
+    assert ended.status == 1
+    assert "may not have run" in ended.err
 
 
 def test_the_crashes_of_a_service_and_the_last_run_of_a_cron_job_are_explained(shared: Cluster) -> None:
@@ -210,7 +223,9 @@ def test_an_array_of_sbatch_has_its_script_its_errors_and_a_rerun(shared: Cluste
     report = report_of(shared, job)
 
     (group,) = report["failures"]
-    assert (group["cause"], group["last_line"], group["indexes"]) == ("exit status 3", "no input", "1,3")
+    assert group["cause"] == "exit status 3"
+    assert group["last_line"] == "no input"
+    assert group["indexes"] == "1,3"
     assert group["examples"][1]["error_file"] == f"{tmp_path}/3.err"
     assert report["command"] in (f"{tmp_path}/run.sh", "sh run.sh", "sbatch")
 
@@ -230,7 +245,9 @@ def test_apply_takes_the_definition_of_a_batch(shared: Cluster, tmp_path: Path) 
     again = shared.ok("apply", shared.write_file("again.toml", text)).strip()
 
     (group,) = tomllib.loads(text)["task"]
-    assert (group["each"], group["uris"], "secrets" in group) == (items, ["sent.sh"], False)
+    assert group["each"] == items
+    assert group["uris"] == ["sent.sh"]
+    assert "secrets" not in group
     assert "apply this: sent.sh" in text and "--env NAME" in text
     assert tomllib.loads(shared.ok("show", "--definition", again)) == tomllib.loads(text)
     shared.ok("cancel", job, again)

@@ -174,7 +174,8 @@ def test_a_task_has_its_own_resident_which_ends_with_it(served: Cluster, tmp_pat
     inside = {process.pid for process in residents if task in dict(process.info["environ"]).values()}
     (tmp_path / "go").touch()
 
-    assert (word, run.ended().status) == ("inside", 0)
+    assert word == "inside"
+    assert run.ended().status == 0
     assert inside and not inside & outside
     assert not any(map(is_alive, inside))
 

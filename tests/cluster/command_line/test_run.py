@@ -17,7 +17,8 @@ def test_the_output_and_the_status_of_the_command_are_those_of_run(shared: Clust
         "run", "--cpus", "0.1", "--", "sh", "-c", "echo to out; printf 'to err\\n\\377\\000' >&2; exit 7"
     ).ended()
 
-    assert (ended.status, ended.out) == (7, "to out\n"), ended
+    assert ended.status == 7, ended
+    assert ended.out == "to out\n", ended
     assert "to err\n" in ended.err
 
 
@@ -28,7 +29,8 @@ def test_a_command_that_ends_well_gets_its_surroundings_and_says_only_where_it_r
 
     assert ended.status == 0, ended.err
     greeting, open_files, port, rest = ended.out.split("\n", 3)
-    assert (greeting, int(open_files)) == ("hello", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    assert greeting == "hello"
+    assert int(open_files) == resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     assert int(port) in H2_PORTS
     assert rest == "".join(f"{n}\n" for n in range(1, 200_001)) + "no newline"
     assert len(ended.err.splitlines()) == 1
@@ -101,7 +103,8 @@ def test_what_has_not_finished_is_named_and_runs_alone(shared: Cluster) -> None:
     ended = shared.cli(*words)
     again = shared.cli(*words[:3], "--indexes", "1", *words[3:])
 
-    assert (ended.status, again.status) == (1, 1)
+    assert ended.status == 1
+    assert again.status == 1
     assert ended.err.endswith(".1 ('b') failed: Command exited with status 1\n")
     assert "1 of 3 instances have not finished; to run only these, add: --indexes 1\n" in ended.err
     assert "have not finished" not in again.err
@@ -136,13 +139,15 @@ def test_no_cluster_is_told_long_before_the_timeout_and_not_blamed_on_a_key(
     waiting.signal(signal.SIGINT)
 
     told = "mesos-actor: no cluster runs at 127.0.0.1:1; start one with: mesos-actor start (trying for 600 s)\n"
-    assert (waiting.ended().status, waiting.err()) == (130, told)
+    assert waiting.ended().status == 130
+    assert waiting.err() == told
 
 
 def test_run_without_a_cluster_gives_up_in_one_line(shared: Cluster) -> None:
     ended = shared.cli("run", "--masters", "127.0.0.1:1", "--timeout", "0.5", "--", "true")
 
-    assert (ended.status, len(ended.err.splitlines())) == (69, 1), ended
+    assert ended.status == 69, ended
+    assert len(ended.err.splitlines()) == 1, ended
     assert "no leading master answered within 0.5 s" in ended.err and "key" not in ended.err
 
 
@@ -152,7 +157,9 @@ def test_a_script_that_was_not_sent_gets_a_hint_that_works(shared: Cluster) -> N
     sent = shared.cli("run", "--cpus", "0.1", "--uri", "hello.sh", "--", "sh", "hello.sh")
 
     assert without.status != 0 and "send it along with --uri hello.sh" in without.err, without
-    assert (sent.status, sent.out, "--uri" in sent.err) == (0, "hello\n", False), sent
+    assert sent.status == 0, sent
+    assert sent.out == "hello\n", sent
+    assert "--uri" not in sent.err, sent
 
 
 def test_every_way_to_start_work_tells_at_once_that_no_host_is_large_enough(shared: Cluster) -> None:
@@ -172,7 +179,8 @@ def test_every_way_to_start_work_tells_at_once_that_no_host_is_large_enough(shar
     run.signal(signal.SIGINT)
 
     assert [row["reason"] for row in rows if row["kind"] == "agent"] == ["too-small", "too-small"]
-    assert (run.ended().status, run.err().count(cause)) == (130, 1)
+    assert run.ended().status == 130
+    assert run.err().count(cause) == 1
 
 
 def test_a_run_that_is_killed_takes_its_task_with_it(shared: Cluster) -> None:

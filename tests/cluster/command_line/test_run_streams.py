@@ -32,13 +32,15 @@ def test_a_command_reads_the_whole_standard_input(shared: Cluster, tmp_path: Pat
 def test_a_command_that_reads_a_part_is_not_held_up_by_the_rest(shared: Cluster, tmp_path: Path) -> None:
     ended = run(shared, tmp_path, "--", "head", "-c", "3", given=b"abc" * 1_000_000)
 
-    assert (ended.returncode, ended.stdout) == (0, b"abc"), ended
+    assert ended.returncode == 0, ended
+    assert ended.stdout == b"abc", ended
 
 
 def test_instances_have_an_empty_input_and_that_is_told(shared: Cluster, tmp_path: Path) -> None:
     ended = run(shared, tmp_path, "--instances", "2", "--", "cat", given=b"x")
 
-    assert (ended.returncode, ended.stdout) == (0, b""), ended
+    assert ended.returncode == 0, ended
+    assert ended.stdout == b"", ended
     assert b"the standard input is not read" in ended.stderr
 
 
@@ -48,14 +50,16 @@ def test_a_directory_of_ours_is_where_the_command_works(shared: Cluster, tmp_pat
     (tmp_path / "project" / "part.sh").chmod(0o755)
     ended = run(shared, tmp_path, "--uri", "project", "--cwd", "project", "--", "./part.sh")
 
-    assert (ended.returncode, ended.stdout) == (0, b"project\n"), ended
+    assert ended.returncode == 0, ended
+    assert ended.stdout == b"project\n", ended
 
 
 def test_output_goes_to_files_of_ours(shared: Cluster, tmp_path: Path) -> None:
     line = "echo $MESOS_ACTOR_INDEX; echo to err >&2"
     ended = run(shared, tmp_path, "--instances", "2", "--stdout", "out/%a.txt", "--shell", "--", line)
 
-    assert (ended.returncode, ended.stdout) == (0, b""), ended
+    assert ended.returncode == 0, ended
+    assert ended.stdout == b"", ended
     assert ended.stderr.count(b"] to err\n") == 2
     assert {path.name: path.read_text() for path in (tmp_path / "out").iterdir()} == {"0.txt": "0\n", "1.txt": "1\n"}
 
@@ -109,4 +113,5 @@ def test_an_interactive_shell_has_our_keys_and_window_and_ends_the_run(shared: C
         ended = subprocess.run(command, stdin=terminal, capture_output=True, env=shared.environment(), timeout=LIMIT_S)
         assert termios.tcgetattr(theirs) == before
 
-    assert (ended.returncode, ended.stdout.count(b"31 97")) == (7, 1), ended
+    assert ended.returncode == 7, ended
+    assert ended.stdout.count(b"31 97") == 1, ended

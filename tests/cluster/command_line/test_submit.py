@@ -32,7 +32,8 @@ def test_a_batch_in_two_stages_finishes_and_wait_says_so(shared: Cluster, tmp_pa
     framework_id = shared.submit(shared.write_file("two.toml", TWO_STAGES.replace("@", str(tmp_path))))
     ended = shared.cli("wait", framework_id)
 
-    assert (ended.status, ended.out) == (0, f"{framework_id} finished\n"), ended
+    assert ended.status == 0, ended
+    assert ended.out == f"{framework_id} finished\n", ended
     assert sorted((tmp_path / "total").read_text().split()) == ["0", "1", "2"]
 
 

@@ -96,7 +96,9 @@ def test_a_sweep_is_mended_group_by_group_although_leaders_are_killed(
     rerun = cluster.json(*diverged, "--workdir", "code", "--mem", "48")
     for word in ("0", str(rerun["number"]), "sweep"):
         waited = cluster.cli("wait", word)
-        assert (waited.status, "4 of 6 finished" in waited.err, "loss is inf" in waited.err) == (1, True, False), waited
+        assert waited.status == 1, waited
+        assert "4 of 6 finished" in waited.err, waited
+        assert "loss is inf" not in waited.err, waited
     assert {job["job_state"] for job in cluster.json("jobs", "--all")} == {"failed"}
     assert cluster.cli("wait", cluster.submit(*SMALL, "--after", "sweep", "--", "true")).status == 1
     assert cluster.cli("files", "cp", "sweep", "result", "results").status == 1
@@ -128,13 +130,15 @@ def test_the_files_of_a_rerun_replace_only_those_of_the_same_job(cluster: Cluste
     words = (*SMALL, "--uri", "w.sh", "--output-file", "w.sh=out/%a.sh", "--each")
     job = cluster.submit(*words, "--", "sh", "w.sh", ":::", "0", "1")
     (end,) = json.loads(cluster.cli("wait", "--json", "--output-dir", "copy", job).out)
-    assert (end["job_state"], end["report"]["failures"][0]["indexes"]) == ("failed", "1")
+    assert end["job_state"] == "failed"
+    assert end["report"]["failures"][0]["indexes"] == "1"
 
     cluster.write_file("w.sh", "true")
     cluster.write_file("copy/1.sh", "mine")
     cluster.submit("--again", job, "--uri", "w.sh")
     waited = cluster.cli("wait", "--output-dir", "copy", job)
-    assert (waited.status, "another file has this name" in waited.err) == (74, True)
+    assert waited.status == 74
+    assert "another file has this name" in waited.err
 
     cluster.ok("wait", job)
     assert [path.read_text()[:4] for path in sorted((cluster.directory / "out").iterdir())] == ["echo", "true"]

@@ -78,4 +78,6 @@ def test_the_etcd_example_is_a_valid_service() -> None:
 
     spec = service_spec(written | {"uris": []})
 
-    assert (spec.role, spec.update.order, spec.own_mounts(2)[0].volume_id) == ("etcd", "stop-first", "etcd.data.2")
+    assert spec.role == "etcd"
+    assert spec.update.order == "stop-first"
+    assert spec.own_mounts(2)[0].volume_id == "etcd.data.2"

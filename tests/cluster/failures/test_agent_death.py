@@ -46,7 +46,8 @@ def test_an_agent_that_was_killed_comes_back_with_the_truth_and_the_output(clust
     (tmp_path / "on").touch()
     until(lambda: run.out() == "before\nafter\n", "the output goes on while the task runs, from where the agent is now")
     (tmp_path / "go").touch()
-    assert (run.ended().status, run.out()) == (9, "before\nafter\nlast\n"), run.ended()
+    assert run.ended().status == 9, run.ended()
+    assert run.out() == "before\nafter\nlast\n", run.ended()
     assert cluster.cli("wait", goes).status == 0
     assert cluster.ok("logs", "goes.0") == f"{going}\ndone\n"
     assert sorted(row["task_id"] for row in cluster.rows("tasks")) == sorted(["ends.0", "goes.0", followed])
@@ -60,7 +61,8 @@ def test_a_launcher_that_was_killed_is_replaced_and_its_task_adopted(cluster: Cl
     until(lambda: cluster.all_processes.launcher_pid("h1") not in (0, before), "another launcher")
 
     ended = cluster.cli("run", "--cpus", "0.1", "--", "echo", "the agent launches again")
-    assert (ended.status, ended.out) == (0, "the agent launches again\n"), ended
+    assert ended.status == 0, ended
+    assert ended.out == "the agent launches again\n", ended
     assert is_alive(pid)
     assert cluster.task("kept.0")["state"] == "RUNNING"
     (tmp_path / "go").touch()

@@ -44,7 +44,8 @@ def test_a_port_that_is_taken(cluster: Cluster) -> None:
         work_dir = str(cluster.directory / f"taken-{role}")
         second = cluster.spawn_cli("start", "--as", role, "--port", port, "--work-dir", work_dir).ended()
 
-        assert (second.status, second.out) == (2, ""), second
+        assert second.status == 2, second
+        assert second.out == "", second
         assert f":{port} is taken" in second.err, second
         assert len(second.err.splitlines()) == 1, second
 
@@ -79,7 +80,8 @@ def test_an_agent_lives_through_a_full_disk_and_starts_on_one(bare: Cluster, sma
     fill_up(small_disk / "fill")
     until(lambda: bare.rows("agents")[0]["conditions"], "the agent says that its disk is full")
     (condition,) = bare.rows("agents")[0]["conditions"]
-    assert (condition["kind"], condition["blocks_launches"]) == ("disk-full", True)
+    assert condition["kind"] == "disk-full"
+    assert condition["blocks_launches"] is True
 
     agent.kill()
     agent = bare.start_agent("h1", *place)
@@ -104,7 +106,8 @@ def test_only_the_task_that_fills_the_disk_is_ended(bare: Cluster, small_disk: P
 
     assert ended.status != 0
     (row,) = (row for row in bare.rows("tasks") if row["state"] != "RUNNING")
-    assert (row["state"], row["reason"]) == ("FAILED", "CONTAINER_LIMITATION_DISK"), row
+    assert row["state"] == "FAILED", row
+    assert row["reason"] == "CONTAINER_LIMITATION_DISK", row
     assert "of it in its directory 'logs'" in row["message"], row
     assert bare.cli("run", "--", "echo", "room").out == "room\n"
     assert bare.rows("agents")[0]["conditions"] == []
@@ -121,16 +124,19 @@ def test_a_master_with_a_full_disk_leads_on_and_takes_nothing_new(bare: Cluster,
     fill_up(fill)
     until(lambda: "is full" in bare.cli("masters").err, "masters says that the disk is full")
     refused = bare.cli("weight", "team", "2", *UNTIL_REFUSED)
-    assert (refused.status, "takes nothing new: the disk of" in refused.err) == (69, True), refused
+    assert refused.status == 69, refused
+    assert "takes nothing new: the disk of" in refused.err, refused
     refused = bare.cli("run", *UNTIL_REFUSED, "--", "true")
-    assert (refused.status, "takes nothing new: the disk of" in refused.err) == (69, True), refused
+    assert refused.status == 69, refused
+    assert "takes nothing new: the disk of" in refused.err, refused
     run = bare.spawn_cli("run", "--", "echo", "in the end")
     agent.kill()
     bare.start_agent()  # one that is known returns
     fill.unlink()
     ended = run.ended()
 
-    assert (ended.status, ended.out) == (0, "in the end\n"), ended
+    assert ended.status == 0, ended
+    assert ended.out == "in the end\n", ended
     assert "full" not in bare.cli("masters").err
     assert master.is_alive()
 
@@ -171,9 +177,11 @@ def test_a_file_system_that_turns_read_only_ends_nobody(
     until(lambda: "is read-only" in bare.cli("masters").err, "masters says that nothing can be kept")
     until(lambda: bare.rows("agents")[0]["conditions"], "the agent says that its disk is read-only")
     (condition,) = bare.rows("agents")[0]["conditions"]
-    assert (condition["kind"], condition["blocks_launches"]) == ("disk-read-only", True)
+    assert condition["kind"] == "disk-read-only"
+    assert condition["blocks_launches"] is True
     refused = bare.cli("run", *UNTIL_REFUSED, "--", "true")
-    assert (refused.status, "can keep nothing now" in refused.err) == (69, True), refused
+    assert refused.status == 69, refused
+    assert "can keep nothing now" in refused.err, refused
     assert bare.task("t.0")["state"] == "RUNNING"
     assert master.is_alive() and agent.is_alive()
 

@@ -38,7 +38,9 @@ def start_with_task(cluster: Cluster) -> tuple[LocalProcess, list[int]]:
 def test_an_ephemeral_agent_offers_its_allocation_and_cleans_up_after_sigterm(bare: Cluster, signalled: str) -> None:
     agent, children = start_with_task(bare)
     (host,) = bare.json("hosts")
-    assert (host["ephemeral"], host["resources"]["cpus"], host["resources"]["mem"]) == (True, 1, 372)
+    assert host["ephemeral"] is True
+    assert host["resources"]["cpus"] == 1
+    assert host["resources"]["mem"] == 372
     assert host["ends_us"] / 1e6 == pytest.approx(9_000_000_000 - 30, abs=10)
 
     for pid in children if signalled == "every process" else ():  # as `scancel` does

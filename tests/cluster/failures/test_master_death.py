@@ -34,7 +34,8 @@ def test_a_master_that_was_killed_knows_its_cluster_again(cluster: Cluster, tmp_
     (tmp_path / "go").touch()
     assert cluster.cli("wait", framework_id).status == 0
     ended = run.ended()
-    assert (ended.status, ended.out) == (6, "before\n"), ended
+    assert ended.status == 6, ended
+    assert ended.out == "before\n", ended
     assert "no contact with the cluster; the task runs on" in ended.err
     assert cluster.cli("run", "--", "echo", "new work").out == "new work\n"
 
@@ -95,7 +96,8 @@ def test_a_master_ends_at_once_when_asked_and_tasks_run_on(cluster: Cluster, tmp
     nobody = cluster.cli("status", "--timeout", "0.3")
 
     assert ended.status == 0, ended
-    assert (nobody.status, len(nobody.err.splitlines())) == (Exit.AWAY, 1), nobody
+    assert nobody.status == Exit.AWAY, nobody
+    assert len(nobody.err.splitlines()) == 1, nobody
     assert "no leading master answered within 0.3 s" in nobody.err
     cluster.start_master()
     until(lambda: [row["state"] for row in cluster.rows("agents")] == ["active"], "the agent is back")

@@ -77,7 +77,8 @@ def test_the_leader_is_killed_while_tasks_run(masters: Masters, tmp_path: Path) 
     assert masters.weights()["ads"] == 2_500
     assert masters.framework(away)["deadline_us"] == deadline_us > 0
     (after,) = masters.rows("status")
-    assert (after["cluster_id"], after["term"] > before["term"]) == (before["cluster_id"], True)
+    assert after["cluster_id"] == before["cluster_id"]
+    assert after["term"] > before["term"]
     until(lambda: masters.framework(meanwhile).get("state") in ("active", "removed"), "its framework is back")
     words = "failed: m.0: Command exited with status 4"
     assert masters.cli("wait", meanwhile).out == f"{meanwhile} {words}\n"
@@ -101,9 +102,13 @@ def test_a_follower_is_killed_and_nobody_notices(masters: Masters) -> None:
     masters.set_weight("ads", 1_234)
     done = masters.cli("run", "--", "echo", "on")
 
-    assert (done.status, done.out, len(done.err.splitlines())) == (0, "on\n", 1), done  # on which agent it ran
+    # on which agent it ran
+    assert done.status == 0, done
+    assert done.out == "on\n", done
+    assert len(done.err.splitlines()) == 1, done
     (after,) = masters.rows("status")
-    assert (masters.leader(), after["term"]) == (leader, before["term"])
+    assert masters.leader() == leader
+    assert after["term"] == before["term"]
     assert masters.registrations("h1") == registrations
     masters.start_one(follower)
     assert masters.weights(of=follower) == {"ads": 1_234}

@@ -47,7 +47,8 @@ def kill_the_gateway_and_stop_the_master(sharing: Cluster, go: Path) -> None:
 
     go.touch()
     ended = run.ended()
-    assert (ended.status, ended.out) == (0, "before\nafter\n"), ended
+    assert ended.status == 0, ended
+    assert ended.out == "before\nafter\n", ended
     sharing.master.signal(signal.SIGTERM)
     assert sharing.master.ended().status == 0
     assert sharing.pids_with("port_sharing.process") + sharing.pids_with("apps.gateway") == []

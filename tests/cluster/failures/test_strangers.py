@@ -130,7 +130,8 @@ def test_malformed_frames_are_dropped(shared: Cluster, strangers: list[Stranger]
 
     ended = shared.cli("run", "--", "echo", "still here")
     (after,) = shared.rows("status")
-    assert (ended.status, ended.out) == (0, "still here\n"), ended
+    assert ended.status == 0, ended
+    assert ended.out == "still here\n", ended
     assert after["agents"] == before["agents"]
     assert after["term"] == before["term"]
 
@@ -181,7 +182,8 @@ def test_a_user_with_a_key_of_their_own_may_work_and_is_named(bare: Cluster, tmp
     ended = bare.cli("run", *mine, "--", "echo", "by alice")
 
     assert unknown.status == 69, unknown
-    assert (ended.status, ended.out) == (0, "by alice\n"), ended
+    assert ended.status == 0, ended
+    assert ended.out == "by alice\n", ended
     assert json.loads(bare.ok("frameworks", "--json", *mine))[0]["principal"] == "alice"
 
 
@@ -192,7 +194,8 @@ def test_a_cluster_without_security_says_so_and_takes_only_clients_that_want_non
     secure = bare.cli("status", *UNTIL_REFUSED)
 
     assert "NO ENCRYPTION, NO AUTHENTICATION" in both.err()
-    assert (ended.status, ended.out) == (0, "for anybody\n"), ended
+    assert ended.status == 0, ended
+    assert ended.out == "for anybody\n", ended
     assert secure.status == 69, secure
     assert "--insecure" in secure.err
     assert len(secure.err.splitlines()) == 1, secure

@@ -141,10 +141,8 @@ def test_offers_the_master_and_the_environment_name_the_agents_address(host: Hos
 
     assert "{ip}:{port}".format(**host.offer["url"]["address"]) == host.env["MESOS_AGENT_ENDPOINT"] == host.agent
     assert listed["pid"] == host.env["MESOS_SLAVE_PID"] == f"slave(1)@{host.agent}"
-    assert (host.env["MESOS_DIRECTORY"], host.env["MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD"]) == (
-        str(host.sandbox),
-        "5secs",
-    )
+    assert host.env["MESOS_DIRECTORY"] == str(host.sandbox)
+    assert host.env["MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD"] == "5secs"
 
 
 def test_another_process_of_the_executors_user_and_a_wrong_token_are_not_the_executor(host: Host) -> None:
@@ -202,7 +200,8 @@ def test_the_exec_command_copies_streams_and_status_and_runs_in_the_tasks_cgroup
 
     (pid,) = (one["status"]["executor_pid"] for one in json.load(host.ask("/containers")) if one["source"] == "t")
     assert ended.stderr == b"t stdout\n" + Path(f"/proc/{pid}/cgroup").read_bytes()
-    assert (ended.returncode, ended.stdout) == (7, data)
+    assert ended.returncode == 7
+    assert ended.stdout == data
 
 
 def test_the_exec_command_gives_a_terminal_and_forwards_signals(host: Host) -> None:

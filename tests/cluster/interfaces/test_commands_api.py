@@ -103,4 +103,5 @@ with contextlib.suppress(KeyboardInterrupt):
 """
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=LIMIT_S, check=True)
 
-    assert (ended.stdout, ended.stderr) == ("KILLED 15\n", "")
+    assert ended.stdout == "KILLED 15\n"
+    assert ended.stderr == ""

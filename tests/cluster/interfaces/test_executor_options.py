@@ -74,7 +74,8 @@ def test_calls_meet_their_constraints_and_have_their_variables(shared: Cluster, 
     with executor(shared, constraints=[f"rack==r{rack}"], env={"MODE": "a b"}, lane=False) as pool:
         agent_id, mode = pool.map(os.getenv, ["MESOS_AGENT_ID", "MODE"], timeout=PATIENCE_S)
 
-    assert (shared.rows("agents", agent_id=str(agent_id))[0]["hostname"], mode) == (f"h{rack}", "a b")
+    assert shared.rows("agents", agent_id=str(agent_id))[0]["hostname"] == f"h{rack}"
+    assert mode == "a b"
 
 
 @pytest.mark.thorough

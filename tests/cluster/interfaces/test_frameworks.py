@@ -336,7 +336,8 @@ def test_a_script_of_several_files_runs_as_it_is(unharmed: Cluster, tmp_path: Pa
         timeout=LIMIT_S,
     )
 
-    assert (done.stdout, done.stderr) == ("True\nTrue\nlate [1, 2]\n6000000\n", "")
+    assert done.stdout == "True\nTrue\nlate [1, 2]\n6000000\n"
+    assert done.stderr == ""
 
 
 @pytest.mark.thorough
@@ -362,7 +363,9 @@ def test_calls_run_although_the_script_ends_without_shutdown(unharmed: Cluster, 
         timeout=LIMIT_S,
     )
 
-    assert (done.stdout, done.stderr, done.returncode) == ("call-0\n", "", 0)
+    assert done.stdout == "call-0\n"
+    assert done.stderr == ""
+    assert done.returncode == 0
     assert (tmp_path / "mark").exists()
 
 

@@ -35,7 +35,8 @@ def test_a_notebook_follows_a_job_and_nothing_is_printed(
         job = jobs.submit(line, name="cells", each=["a", "b", "b"], pass_env=["BAD"], **SMALL)
         assert job.wait().state == "failed"
         assert "&lt;bad" in job._repr_html_()
-        assert (job.logs(0), job.logs("cells.1", stream="stderr")) == ("a\n", "<bad>\n")
+        assert job.logs(0) == "a\n"
+        assert job.logs("cells.1", stream="stderr") == "<bad>\n"
         with pytest.raises(MesosActorError, match="2 of the 3"):
             job.fetch("r", tmp_path)
         with pytest.raises(InvalidInput, match="--env BAD"):

@@ -71,8 +71,10 @@ def test_every_kind_of_job_starts_in_its_folder_and_tells_of_its_end(bare: Clust
     until(lambda: inbox.read_text().count("\n") >= len(ends), "all notices arrive")
     assert sorted(inbox.read_text().splitlines()) == [f"{end} ann" for end in ends]
     event = json.loads(bare.ok("events", "--json", "--kind", "job-removed", "--job", job))
-    assert (event["job_name"], event["job_state"]) == ("batch", "failed")
-    assert (event["job_number"], event["job_owner"]) == (id_number(job), bare.framework(job)["principal"])
+    assert event["job_name"] == "batch"
+    assert event["job_state"] == "failed"
+    assert event["job_number"] == id_number(job)
+    assert event["job_owner"] == bare.framework(job)["principal"]
 
 
 def test_files_commands_and_calls_get_the_memory_that_submit_gives(bare: Cluster) -> None:

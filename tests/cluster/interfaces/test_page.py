@@ -107,5 +107,6 @@ def test_a_rotated_log_is_shown_and_saved_with_its_beginning_its_gap_and_its_end
         words = [line for line in Path(saved.value.path()).read_text().splitlines() if line and not line.isdecimal()]
 
     first, gap, last = words
-    assert (first, last) == ("settings", "result")
+    assert first == "settings"
+    assert last == "result"
     assert gap.endswith("bytes of output are missing here]")

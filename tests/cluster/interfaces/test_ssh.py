@@ -103,7 +103,8 @@ def test_a_command_ends_when_nobody_reads_its_output(lab: Cluster) -> None:
 def test_another_user_does_not_get_in(lab: Cluster) -> None:
     ended = run(lab, "ssh", "-F", str(lab.directory / "config-of-eve"), "Dev.mesos", "echo in", status=255)
 
-    assert (ended.stdout, ended.stderr[:12]) == (b"", b"mesos-actor:")
+    assert ended.stdout == b""
+    assert ended.stderr[:12] == b"mesos-actor:"
 
 
 def test_an_instance_that_will_never_run_is_not_waited_for(lab: Cluster) -> None:
@@ -124,7 +125,8 @@ def test_a_terminal_follows_the_window(lab: Cluster) -> None:
     os.close(ours)
     os.close(theirs)
 
-    assert (first, ssh.returncode) == (b"30 100\r\n", 5)
+    assert first == b"30 100\r\n"
+    assert ssh.returncode == 5
 
 
 @pytest.mark.parametrize("program", ["scp", "rsync"])

@@ -57,7 +57,8 @@ def test_the_tasks_of_a_step_on_uneven_nodes_are_one_world(two_hosts: Cluster) -
 def test_a_rank_that_fails_ends_the_step(two_hosts: Cluster, nodes: int, fault: str, status: int, reason: str) -> None:
     ended = srun(two_hosts, f"-N{nodes}", "-n2", *RANK, fault)
 
-    assert (ended.returncode, ended.stdout) == (status, ""), ended.stderr
+    assert ended.returncode == status, ended.stderr
+    assert ended.stdout == "", ended.stderr
     assert reason in ended.stderr
     assert "Traceback" not in ended.stderr
 
@@ -72,7 +73,8 @@ def test_a_step_without_mpi_does_not_inherit_the_world_around_it_and_mpirun_bind
 def test_two_nodes_on_one_host_keep_their_shared_memory_apart(two_hosts: Cluster) -> None:
     directories = srun(two_hosts, "-N2", "-n4", "printenv", "OMPI_MCA_btl_vader_backing_directory").stdout.split()
 
-    assert (len(directories), len(set(directories))) == (4, 2)
+    assert len(directories) == 4
+    assert len(set(directories)) == 2
 
 
 def test_the_ranks_of_a_gang_are_one_world(two_hosts: Cluster) -> None:

@@ -96,7 +96,9 @@ grep -E 'CANCELLED|TERM' out*$TASKS
 def test_each_signal_reaches_whom_it_is_for(run: Run, tasks: int) -> None:
     for_steps, for_batch, for_all, line, *terminated = run(f"TASKS={tasks}{SIGNALS}")
 
-    assert (for_steps, for_batch, for_all) == ("step USR1", "script USR2", "child HUP script HUP step HUP")
+    assert for_steps == "step USR1"
+    assert for_batch == "script USR2"
+    assert for_all == "child HUP script HUP step HUP"
     assert re.fullmatch(r"slurmstepd: error: \*\*\* JOB \S+ ON n1.invalid CANCELLED AT <DATE> \*\*\*", line)
     assert sorted(terminated) == ["child TERM", "script TERM", "step TERM"]
 

@@ -84,7 +84,9 @@ def test_a_job_and_its_tools_are_told_what_it_has(bare: Cluster) -> None:
     assert lines[2:] == [*told, "2", "TRES=cpu=4,mem=2G,node=2"], errors
 
     held, running = (json.loads(line)["jobs"][0] for line in lines[:2])
-    assert (held["job_state"], held["job_resources"], running["job_state"]) == (["PENDING"], None, ["RUNNING"])
+    assert held["job_state"] == ["PENDING"]
+    assert held["job_resources"] is None
+    assert running["job_state"] == ["RUNNING"]
     assert running["time_limit"] == {"set": True, "infinite": False, "number": 20}
     assert [node["name"] for node in running["job_resources"]["nodes"]["allocation"]] == ["n1", "n2"]
 

@@ -66,7 +66,8 @@ def test_input_goes_on_where_it_was(kind: str) -> None:
     away(sim, host.name, kind, 100)
     sim.until(lambda: host.ended, 60)
 
-    assert (list(source.output.values()), source.told) == ([source.data], [])
+    assert list(source.output.values()) == [source.data]
+    assert source.told == []
 
 
 @pytest.mark.parametrize("kind", KINDS)

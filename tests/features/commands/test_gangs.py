@@ -43,7 +43,8 @@ def test_a_job_that_does_not_finish_ends_its_gang(command: tuple[str, ...], stat
     bench.sim.run(2)
     bench.post(Kill(cause))
 
-    assert (bench.result(cause).state, bench.result(other, 10).state) == (state, KILLED)
+    assert bench.result(cause).state == state
+    assert bench.result(other, 10).state == KILLED
 
 
 def test_a_job_that_finishes_leaves_its_gang_running() -> None:
@@ -59,7 +60,8 @@ def test_killing_a_job_of_a_waiting_gang_ends_the_gang_and_lets_others_start() -
     bench.sim.run(2)
     bench.post(Kill(cause))
 
-    assert (bench.result(other).state, bench.result(other).attempts) == (KILLED, 0)
+    assert bench.result(other).state == KILLED
+    assert bench.result(other).attempts == 0
     assert cause.command_id in bench.result(other).message
     assert bench.result(single, 3).ok
 

@@ -88,7 +88,8 @@ def test_what_comes_between_two_attempts_is_added_to_what_came_before() -> None:
     source.batch.post(source.held.pop())
     sim.until(lambda: mine.ended, 900)
 
-    assert (source.batch.outcome, source.lost) == ("finished", [])
+    assert source.batch.outcome == "finished"
+    assert source.lost == []
     assert list(source.output.values())[-1] == source.data
 
 
@@ -145,7 +146,8 @@ def test_an_input_that_cannot_be_read_fails_the_task(monkeypatch: pytest.MonkeyP
     mine = sim.add_framework(lambda: source.batch)
     sim.until(lambda: mine.ended, 60)
 
-    assert (source.batch.outcome, source.lost) == ("failed: t.0: Is a directory", ["Is a directory"])
+    assert source.batch.outcome == "failed: t.0: Is a directory"
+    assert source.lost == ["Is a directory"]
 
 
 @pytest.mark.slow

@@ -41,10 +41,17 @@ def test_results_tell_how_a_command_ended() -> None:
     late = bench.result(bench.submit("sleep", "9", time_limit=1, retries=1))
     failed, missing = (bench.result(bench.submit(*command)) for command in (("exit", "3"), ("no-such-program",)))
 
-    assert (oom.state, oom.out_of_memory, oom.returncode) == (FAILED, True, -9)
-    assert (late.state, late.reason, late.attempts) == (FAILED, Reason.MAX_COMPLETION_TIME_REACHED, 2)
-    assert (failed.state, failed.exit_status, failed.attempts) == (FAILED, 3, 1)
-    assert (missing.state, missing.returncode) == (FAILED, 255)
+    assert oom.state == FAILED
+    assert oom.out_of_memory is True
+    assert oom.returncode == -9
+    assert late.state == FAILED
+    assert late.reason == Reason.MAX_COMPLETION_TIME_REACHED
+    assert late.attempts == 2
+    assert failed.state == FAILED
+    assert failed.exit_status == 3
+    assert failed.attempts == 1
+    assert missing.state == FAILED
+    assert missing.returncode == 255
 
 
 @pytest.mark.parametrize("gap_s", [0, 0.001, 0.003, 0.03, 2])
@@ -160,7 +167,8 @@ def test_an_exit_status_survives_the_leader_and_the_agent() -> None:
     bench.sim.run(5)
     bench.sim.agents[0].start()
 
-    assert (bench.result(run).exit_status, run.launches) == (7, 1)
+    assert bench.result(run).exit_status == 7
+    assert run.launches == 1
 
 
 @pytest.mark.parametrize("failover", [False, True])
@@ -178,7 +186,9 @@ def test_a_launch_that_is_lost_on_its_way_is_sent_again(failover: bool) -> None:
         bench.sim.faults.cut(bench.host.name, "master", at_s=bench.sim.now_s, for_s=0.5)
     result = bench.result(run)
 
-    assert (result.state, result.attempts, len(accepts)) == (FINISHED, 1, 2)
+    assert result.state == FINISHED
+    assert result.attempts == 1
+    assert len(accepts) == 2
 
 
 def an_agent_is_cut_off(retries: int = 0, for_s: float = 60) -> tuple[Bench, CommandRun]:
@@ -193,7 +203,8 @@ def test_a_job_without_retries_waits_for_an_agent_that_is_cut_off() -> None:
     bench, run = an_agent_is_cut_off()
 
     result = bench.result(run)
-    assert (result.state, result.attempts) == (FINISHED, 1)
+    assert result.state == FINISHED
+    assert result.attempts == 1
     assert not bench.user.records[run].output_lost
 
 
@@ -226,7 +237,8 @@ def a_host_loses_power_just_after_the_start() -> CommandResult:
 def test_a_start_that_was_not_recorded_is_not_repeated() -> None:
     result = a_host_loses_power_just_after_the_start()
 
-    assert (result.state, result.reason) == (LOST, Reason.AGENT_RESTARTED)
+    assert result.state == LOST
+    assert result.reason == Reason.AGENT_RESTARTED
 
 
 def output_arrives_before_the_result() -> None:

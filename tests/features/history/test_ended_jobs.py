@@ -112,7 +112,9 @@ def test_the_definition_outlives_the_files(command: str) -> None:
     let_the_registry_forget(sim)
     (group,) = read_submission(sim, job).spec["task"]
     (file,) = group["files"]
-    assert (file["name"], file["data"], group["env"]["data"]) == ("train.py", "", "mnist")
+    assert file["name"] == "train.py"
+    assert file["data"] == ""
+    assert group["env"]["data"] == "mnist"
 
 
 @pytest.mark.parametrize(

@@ -65,7 +65,8 @@ def test_an_item_is_not_a_variable() -> None:
 def test_files_are_read_where_the_job_is_written(tmp_path: Path) -> None:
     (file := tmp_path / "a").write_text("# note\nexport A='a b'\nB=1\n")
     spec = read(env_file=str(file), env={"B": "2"}, template=[{"path": "a", "source": str(file)}])
-    assert (spec.env, spec.template[0].text) == ({"A": "a b", "B": "2"}, file.read_text())
+    assert spec.env == {"A": "a b", "B": "2"}
+    assert spec.template[0].text == file.read_text()
     file.write_text("A=1\n\nB\n")
     with pytest.raises(InvalidInput, match=":3: write NAME=value"):
         read(env_file=[str(file)])

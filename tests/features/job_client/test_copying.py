@@ -53,7 +53,8 @@ def test_a_tree_is_copied_without_links_and_setuid_bits(sandbox: SandboxClient, 
     asyncio.run(copy_out(sandbox, "out", str(tmp_path)))
     out = tmp_path / "out"
     assert sorted(str(path.relative_to(out)) for path in out.rglob("*")) == ["a", "b", "deep", "deep/c"]
-    assert ((out / "deep/c").read_text(), (out / "a").stat().st_mode & 0o7777) == ("deep/c", 0o700)
+    assert (out / "deep/c").read_text() == "deep/c"
+    assert (out / "a").stat().st_mode & 0o7777 == 0o700
 
 
 def test_a_copy_does_not_follow_a_local_link(sandbox: SandboxClient, tmp_path: Path) -> None:
@@ -309,7 +310,8 @@ def test_progress_has_the_share_the_rate_and_the_remaining_time() -> None:
     progress.expect(100 * MIB, 46 * MIB)
     progress.add(2 * MIB, 0)
     progress.add(2 * MIB, 1)
-    assert (shown.fraction, shown.text) == (0.5, "50.0 MiB of 100 MiB, 2.0 MiB/s, 25 s left: model")
+    assert shown.fraction == 0.5
+    assert shown.text == "50.0 MiB of 100 MiB, 2.0 MiB/s, 25 s left: model"
 
 
 @pytest.mark.parametrize("arrived_bytes", [0, MIB])

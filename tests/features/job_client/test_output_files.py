@@ -92,7 +92,8 @@ def test_only_last_attempts_without_a_receipt_are_fetched_and_only_once(cluster:
     (cluster.directory / "0").write_text("of an earlier batch")
 
     assert cluster.fetch(count=3) and cluster.fetch(count=3)
-    assert (cluster.files(), sorted(cluster.copied)) == ({"0": "t.0.10", "1": "its own", "2": "t.2"}, ["t.0.10", "t.2"])
+    assert cluster.files() == {"0": "t.0.10", "1": "its own", "2": "t.2"}
+    assert sorted(cluster.copied) == ["t.0.10", "t.2"]
     assert not cluster.marker.exists()
 
 
@@ -110,7 +111,8 @@ def test_what_is_missing_is_told_and_fetched_next_time(cluster: Cluster, caplog:
 
 def test_a_batch_with_another_ones_label_writes_nothing(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     assert not cluster.fetch(framework_id="c-0007")
-    assert (cluster.files(), cluster.marker.exists()) == ({}, True)
+    assert cluster.files() == {}
+    assert cluster.marker.exists()
     assert "wait --output-dir DIR 7" in caplog.text
 
 
@@ -200,7 +202,8 @@ def test_an_older_file_is_replaced_with_its_mode_and_a_newer_one_stays(cluster: 
 
     assert cluster.fetch(count=2)
     assert cluster.files() == {"0": "t.0", "1": "of another batch"}
-    assert ((found := (cluster.directory / "0").stat()).st_mode & 0o777, found.st_mtime) == (0o600, END_US / 1e6)
+    assert (found := (cluster.directory / "0").stat()).st_mode & 0o777 == 0o600
+    assert found.st_mtime == END_US / 1e6
 
 
 @pytest.mark.parametrize("is_copy", [False, True])

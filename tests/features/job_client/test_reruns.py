@@ -132,7 +132,8 @@ def test_again_runs_only_unfinished_instances_with_the_new_options(
         Path(name).write_text("new")
     (group,) = batch_spec(bench.spec(bench.again(mem="4GiB", uris=["same.py", "new.py"]))).task
 
-    assert ([*group.chosen()], group.mem) == ([1], "4GiB")
+    assert [*group.chosen()] == [1]
+    assert group.mem == "4GiB"
     assert {file.name: file.data for file in group.files} == {"old.py": b"old", "same.py": b"new", "new.py": b"new"}
     assert "uses old.py as sent earlier" in caplog.text
 
@@ -140,8 +141,10 @@ def test_again_runs_only_unfinished_instances_with_the_new_options(
 def test_a_partial_rerun_fails_and_leaves_the_later_stages_to_the_last_rerun(bench: Bench) -> None:
     bench.run(bench.submit(MAP, CHECK, SUM, CLEAN), "map.1", "map.2")
 
-    assert (bench.run(bench.again("map.1")), bench.outcome(1)) == (["map.1", "check.1"], "failed")
-    assert (bench.run(bench.again()), bench.outcome(2)) == (["map.2", "check.2", "sum.0", "clean.0"], "finished")
+    assert bench.run(bench.again("map.1")) == ["map.1", "check.1"]
+    assert bench.outcome(1) == "failed"
+    assert bench.run(bench.again()) == ["map.2", "check.2", "sum.0", "clean.0"]
+    assert bench.outcome(2) == "finished"
 
 
 @pytest.mark.parametrize(("failing", "then", "outcome"), [("", ["sum.0"], "finished"), ("map.1", [], "failed")])
@@ -149,9 +152,11 @@ def test_reruns_work_side_by_side(bench: Bench, failing: str, then: list[str], o
     bench.run(bench.submit(MAP, SUM | {"after": ["map"]}), "map.1", "map.2", "map.3")
     first, second, third = (bench.again(f"map.{index}") for index in (1, 2, 3))
 
-    assert (bench.run(third), bench.outcome(third)) == (["map.3"], "")
+    assert bench.run(third) == ["map.3"]
+    assert bench.outcome(third) == ""
     assert bench.run(first, failing) + bench.run(second) == ["map.1", "map.2"]
-    assert (bench.run(third), bench.outcome(third)) == (then, outcome)
+    assert bench.run(third) == then
+    assert bench.outcome(third) == outcome
     if failing:
         assert bench.run(bench.again()) == ["map.1", "sum.0"]
 

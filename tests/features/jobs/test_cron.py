@@ -76,7 +76,8 @@ def test_a_run_has_one_batch_if_the_answer_to_its_submission_is_lost() -> None:
     outage(sim, 1)
 
     assert outcomes(sim, job) == ["finished"]
-    assert (len(sim.leader.cluster.frameworks), len(sim.leader.cluster.removed)) == (1, 1)
+    assert len(sim.leader.cluster.frameworks) == 1
+    assert len(sim.leader.cluster.removed) == 1
     sim.check()
 
 

@@ -66,9 +66,13 @@ def test_a_marathon_app_is_imported() -> None:
     table, notes = import_marathon({"app": APP})
     spec = service_spec(table)
 
-    assert (spec.name, spec.instances, spec.mem, spec.minimum) == ("shop-web", 4, 256, 2)
+    assert spec.name == "shop-web"
+    assert spec.instances == 4
+    assert spec.mem == 256
+    assert spec.minimum == 2
     assert spec.command == ("serve", '{{ "{{" }}x}}', "--port={{ port.0 }}")
-    assert (spec.secret_env, spec.uris) == ({"PASSWORD": "db-password"}, ("https://example.com/a.tgz#extract",))
+    assert spec.secret_env == {"PASSWORD": "db-password"}
+    assert spec.uris == ("https://example.com/a.tgz#extract",)
     assert table["container"] == {
         "image": "web:1",
         "network": "bridge",
@@ -87,7 +91,9 @@ def test_a_marathon_pod_is_imported() -> None:
     table, notes = import_marathon(POD)
     spec = service_spec(table)
 
-    assert (notes, spec.instances, spec.ports) == ([], 2, {"main": "any", "proxy": "any"})
+    assert notes == []
+    assert spec.instances == 2
+    assert spec.ports == {"main": "any", "proxy": "any"}
     assert [(one.shell, one.group_volumes) for one in spec.sidecar] == [("proxy", ("shared:data",))]
 
 
@@ -96,8 +102,10 @@ def test_a_group_keeps_its_order() -> None:
     table, notes = import_marathon({"id": "/shop", "groups": [front, {"id": "back", "apps": [DATABASE]}]})
     web, database = table["service"]
 
-    assert (web["name"], web["after"]) == ("shop-front-web", ["shop-back-db"])
-    assert (database["ports"], database["volume"]["size"]) == ({"p0": 5432}, 100)
+    assert web["name"] == "shop-front-web"
+    assert web["after"] == ["shop-back-db"]
+    assert database["ports"] == {"p0": 5432}
+    assert database["volume"]["size"] == 100
     assert notes == ["groups[0].apps[0].dependencies[0]: /x is not in this file; start it first"]
 
 

@@ -72,7 +72,9 @@ def test_every_action_has_its_effect_and_its_audit_line(has_own_process: bool) -
     assert act(sim, page, "resume", cron) == 200 and instruct(sim, cron)["state"] in ("waiting", "running")
     assert act(sim, page, "trigger", cron) == 200 and instruct(sim, cron)["runs"]
     assert act(sim, page, "cordon", host, reason="fan") == 200
-    assert (cordon := state.agents[host].cordon) and (cordon.reason, cordon.drain) == ("fan", None)
+    assert (cordon := state.agents[host].cordon)
+    assert cordon.reason == "fan"
+    assert cordon.drain is None
     assert act(sim, page, "drain", host, deadline_s=600) == 200
     assert (cordon := state.agents[host].cordon) and cordon.drain and cordon.drain.deadline_ms == 600_000
     assert act(sim, page, "uncordon", host) == 200 and not state.agents[host].cordon

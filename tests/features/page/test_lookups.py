@@ -81,7 +81,8 @@ def test_another_team_gets_nothing_of_an_old_job_that_its_owner_has_open(key: st
         for view in ("framework", "task"):
             morning.open("ann", view=view, id=name, task="sweep.1")
             page = morning.open("bob", view=view, id=name, task="sweep.1")
-            assert (page.parts["view"], page.output) == ({view: None, "obstacle": ""}, [])
+            assert page.parts["view"] == {view: None, "obstacle": ""}
+            assert page.output == []
 
     assert morning.read("bob", "jobs", owner="ann", live="")["rows"] == morning.find("bob") == []
     private = ("definition", "launch", "curve", "files", "file")
@@ -98,7 +99,8 @@ def test_who_may_only_look_neither_reads_nor_guesses_items_and_output() -> None:
 
     assert [b"loss 42" in page.received for page in pages] == [True, False]
     assert "lr=" not in str(morning.read("eve", "tasks"))
-    assert (morning.find("eve", words="sweep.1"), morning.find("eve", words="lr=1")) == (["sweep.1"], [])
+    assert morning.find("eve", words="sweep.1") == ["sweep.1"]
+    assert morning.find("eve", words="lr=1") == []
     assert {morning.read("eve", what, task="sweep.1") for what in ("definition", "launch", "curve", "file")} == {403}
 
 
@@ -135,7 +137,8 @@ def test_failures_with_two_causes_are_not_told_as_one() -> None:
     stories = Morning().open("cluster", view="events").parts["view"]["stories"]
 
     (failed,) = (step for steps in stories for step in steps if step["kind"] == "task-failed")
-    assert (failed["count"], failed["cause"]) == (2, "")
+    assert failed["count"] == 2
+    assert failed["cause"] == ""
 
 
 def test_a_viewer_with_many_lookups_pushes_out_only_his_own(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -62,7 +62,8 @@ def test_others_read_only_what_their_rights_allow() -> None:
 
     assert [bench.read("bob", what) for what in (*private, "addresses", "usage")] == [404] * 6 + [[]]
     assert [bench.read("eve", what) for what in private] == [403] * 5
-    assert (len(bench.read("eve", "addresses")), len(bench.read("eve", "usage"))) == (1, 2)
+    assert len(bench.read("eve", "addresses")) == 1
+    assert len(bench.read("eve", "usage")) == 2
     assert bench.read("", "usage") == 401
 
 
@@ -74,13 +75,16 @@ def test_actors_are_listed_without_their_keys() -> None:
 
     (row,) = bench.read("cluster", "actors", id=job_id)
 
-    assert (row["name"], row["class_name"], "address" in row) == ("books", "Ledger", False)
+    assert row["name"] == "books"
+    assert row["class_name"] == "Ledger"
+    assert "address" not in row
 
 
 def test_reads_are_checked_and_bounded_and_end_without_an_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reads, "MAX_READS", 4)
     bench = Bench()
-    assert [bench.read("ann", "moon"), bench.read("ann", "file", path="x" * 5_000)] == [400, 400]
+    assert bench.read("ann", "moon") == 400
+    assert bench.read("ann", "file", path="x" * 5_000) == 400
 
     bench.sim.agents[0].crash(machine=True)
 

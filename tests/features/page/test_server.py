@@ -256,14 +256,17 @@ def test_output_is_followed_to_its_end_and_only_for_those_who_may_read_it() -> N
     other = SimPage(gateway, "bob", view="task", id=batch, task="t.0")
     sim.run(2)
     other.read()
-    assert (reads, "may read" in other.output[0]["notice"]) == ([], True)
+    assert reads == []
+    assert "may read" in other.output[0]["notice"]
 
     page = SimPage(gateway, "ann", view="task", id=batch, task="t.0")
     sim.run(5)
     page.read()
     pieces, count = [one for one in page.output if one.get("file") == "stdout"], len(reads)
     head, *later = (one["text"].encode("latin-1") for one in pieces)
-    assert (head, b"".join(later), pieces[-1]["end"]) == (text[:65_529], text[-65_536:], True)
+    assert head == text[:65_529]
+    assert b"".join(later) == text[-65_536:]
+    assert pieces[-1]["end"] is True
     assert [one["skipped_bytes"] for one in pieces[:2]] == [0, len(text) - 65_529 - 65_536]
     sim.run(5)
     assert len(reads) == count
@@ -306,7 +309,8 @@ def test_requests_are_checked_and_bounded(monkeypatch: pytest.MonkeyPatch) -> No
     assert [status(f"/page/{path}?view=hosts", "") for path in ("stream", "view", "read", "action")] == [401] * 4
     assert [status(path, "-") for path in ("/page/", "/page/stream?view=hosts")] == [200, 403]
     assert status("/page/view?view=hosts", origin="http://evil.example") == 403
-    assert (status("/page/view?view=hosts", method="POST"), status("/page/view?view=moon")) == (405, 400)
+    assert status("/page/view?view=hosts", method="POST") == 405
+    assert status("/page/view?view=moon") == 400
     odd = "&id=%00%ff&q=state:+has:%22&limit=-1&at_s=%C2%B2&resource=x&hosts=.%C2%B2"
     answers = [gateway.request(f"/page/view?view={name}{odd}", b"", {}, name, "GET") for name in views.VIEWS]
     sim.run(0.3)

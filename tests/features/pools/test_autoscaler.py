@@ -35,7 +35,8 @@ def test_a_batch_goes_from_no_host_to_three_and_back() -> None:
     sim.run(9)
     assert len(sim.cloud.running) == 3
     sim.run(11)
-    assert (len(sim.cloud.instances), sim.cloud.running) == (3, {})
+    assert len(sim.cloud.instances) == 3
+    assert sim.cloud.running == {}
 
     (row,) = rows(sim, "pools/list")
     paid_us = sum((instance.ended_us or 0) - instance.since_us for instance in sim.cloud.instances)
@@ -175,7 +176,9 @@ def test_min_a_lower_max_and_removal_kill_no_task() -> None:
     data_of(ask(sim, RemovePool(new_id(sim), "spot"), "cluster"))
     sim.run(30)
     assert has_finished(sim, job)
-    assert (len(sim.cloud.instances), sim.cloud.running, rows(sim, "pools/list")) == (3, {}, [])
+    assert len(sim.cloud.instances) == 3
+    assert sim.cloud.running == {}
+    assert rows(sim, "pools/list") == []
 
 
 class Choosy(Framework):
@@ -192,7 +195,8 @@ def test_a_job_that_turns_its_host_down_gets_no_other() -> None:
     sim = with_pool()
     choosy = sim.add_framework(Choosy)
     sim.run(200)
-    assert (len(sim.cloud.instances), sim.cloud.running) == (1, {})
+    assert len(sim.cloud.instances) == 1
+    assert sim.cloud.running == {}
     assert "unused" in wait_text(sim, choosy.framework_id)
 
     apply(sim)
@@ -277,7 +281,8 @@ def test_a_default_limit_beyond_the_lifetime_neither_starts_nor_uses_a_host(min_
     data_of(ask(sim, UpdateTimeLimit(new_id(sim), TimeLimit("partition", "main", max_ms=7_200_000)), "cluster"))
     job = batch(sim, 1)
     sim.run(20)
-    assert (len(sim.cloud.instances), rows(sim, "tasks")) == (min_hosts, [])
+    assert len(sim.cloud.instances) == min_hosts
+    assert rows(sim, "tasks") == []
     assert "time limit" in wait_text(sim, job)
 
     short = batch(sim, 1, run_s=1, time_limit="10m")
@@ -292,7 +297,8 @@ def test_a_forgotten_pool_ends_no_host_until_it_is_defined_again() -> None:
     sim.run(10)
     data_of(ask(sim, RemovePool(new_id(sim), "spot", forget=True), "cluster"))
     sim.run(30)
-    assert (len(sim.cloud.running), rows(sim, "pools/list")) == (2, [])
+    assert len(sim.cloud.running) == 2
+    assert rows(sim, "pools/list") == []
 
     apply(sim)
     sim.until(lambda: not sim.cloud.running, within_s=30)

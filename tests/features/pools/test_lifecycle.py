@@ -175,7 +175,8 @@ def test_a_gang_keeps_none_of_its_hosts_if_one_is_refused() -> None:
     sim.cloud.weather.capacity = 2
     batch(sim, 6, gang=True)
     sim.run(8)
-    assert (len(sim.cloud.instances), sim.cloud.running) == (2, {})
+    assert len(sim.cloud.instances) == 2
+    assert sim.cloud.running == {}
 
 
 @pytest.mark.parametrize(

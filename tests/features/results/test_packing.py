@@ -47,7 +47,8 @@ def test_a_folder_is_packed_as_git_sees_it(top: Path, is_repository: bool) -> No
     _, entries = packed(top)
 
     assert list(entries) == [".gitignore", "lib/b.py", "link", "src/a.py"]
-    assert (entries["link"].linkname, entries["src/a.py"].mode) == ("/srv/data", 0o755)
+    assert entries["link"].linkname == "/srv/data"
+    assert entries["src/a.py"].mode == 0o755
     assert Folder(str(top)).describe().endswith("'data' (1.0 GiB), 'src/a.log' (1 B)")
 
 

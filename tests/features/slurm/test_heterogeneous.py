@@ -31,4 +31,5 @@ def test_components_of_different_sizes_are_refused_by_name(line: str, key: str) 
 def test_each_component_needs_hosts_of_its_own() -> None:
     plan = join_plans([planned("-N2"), planned("")], host_count=2)
 
-    assert (plan.request.layout, plan.fits) == ([1, 1, 1], False)
+    assert plan.request.layout == [1, 1, 1]
+    assert plan.fits is False

@@ -21,7 +21,8 @@ from mesos_actor.protocol.errors import InvalidInput
     ],
 )
 def test_a_list_is_written_as_slurm_writes_it(text: str, names: str) -> None:
-    assert (names.split(), text) == (expand(text), compress(names.split()))
+    assert names.split() == expand(text)
+    assert text == compress(names.split())
 
 
 @given(st.lists(st.sampled_from("a b- a0 a1 a2 a9 a10 a01 a02 a09 a010 b1 b-1 b-2".split()), max_size=8))  # noqa: SIM905

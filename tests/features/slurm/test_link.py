@@ -88,7 +88,8 @@ def test_the_window_opens_when_its_acknowledgement_is_repeated() -> None:
     srun.reconnect()
     keeper.feed(srun.pop_output(100))
 
-    assert (was_full, keeper.is_full) == (True, False)
+    assert was_full is True
+    assert keeper.is_full is False
 
 
 def test_a_link_can_be_closed_without_its_state() -> None:

@@ -61,7 +61,8 @@ for _ in $(seq 100); do [ -p "$fifo" ] && exec printf "$0" >"$fifo"; sleep 0.1; 
     stand_in = plan_stand_in(Command(("/bin/sh", "-c", code, "\\312")))
 
     assert stand_in is not None
-    assert (stand_in.signal, stand_in.to_session) == (10, True)
+    assert stand_in.signal == 10
+    assert stand_in.to_session is True
 
 
 def test_nothing_malformed_or_large_has_a_shortcut() -> None:

@@ -40,7 +40,10 @@ def test_a_job_gets_the_fewest_nodes_that_hold_it(
 ) -> None:
     request, _, does_fit = planned(line)
 
-    assert (layout, cpus, mem_mib, fits) == (request.layout, request.cpus, request.mem_mib, does_fit)
+    assert layout == request.layout
+    assert cpus == request.cpus
+    assert mem_mib == request.mem_mib
+    assert fits == does_fit
 
 
 @pytest.mark.parametrize(
@@ -86,14 +89,16 @@ def test_unavailable_resources_are_refused(line: str, told: str) -> None:
 def test_a_warning_always_falls_within_the_time_limit(signal: str, before_s: int) -> None:
     request, group, _ = planned(f"-t 2 --signal {signal}")
 
-    assert (before_s, (10, signal.startswith("B:"))) == (group["warn_before"], request.warning)
+    assert before_s == group["warn_before"]
+    assert (10, signal.startswith("B:")) == request.warning
 
 
 def test_a_name_is_never_taken_for_a_variable_of_job_files() -> None:
     request, group, _ = planned("-J {{host.ip}}/x")
     job = SlurmJob(batch_of(request, group, "*", ()))
 
-    assert (job.request.name, job.spec.task[0].to_command().expands) == ("{{host.ip}}/x", False)
+    assert job.request.name == "{{host.ip}}/x"
+    assert job.spec.task[0].to_command().expands is False
 
 
 @pytest.mark.parametrize("kind", ["a100", "2080ti", "1g.10gb", "48gb", "3090", "A100-SXM4_80GB", "1g.5gb+me"])
@@ -110,7 +115,9 @@ def test_generic_resources_and_temporary_disk_are_reserved() -> None:
     hosts = [host("n1", gpus=1, fpga="u250")._replace(disk_mib=2_048, gres={"fpga": 2, "scratch": 4_096})]
     group = planned("--gres=gpu,fpga:u250:2,scratch:1K --tmp=2G", hosts).group
 
-    assert (group["gpus"], group["disk"], group["custom_resources"]) == (1, 2_048, {"fpga": 2, "scratch": 1_024})
+    assert group["gpus"] == 1
+    assert group["disk"] == 2_048
+    assert group["custom_resources"] == {"fpga": 2, "scratch": 1_024}
     for line in ("--gres=fpga:3", "--gres=fpga:u50:1", "--gres=fpga,fpga", "--gres=gpu:0.5", "--tmp=3G"):
         with pytest.raises(InvalidInput):
             planned(line, hosts)
@@ -123,4 +130,5 @@ def test_generic_resources_and_temporary_disk_are_reserved() -> None:
 def test_tasks_per_gpu_give_the_tasks_or_the_gpus(line: str, layout: list[int], gpus: int) -> None:
     request = planned(f"--ntasks-per-gpu 2 {line}", [host("n1", gpus=2), host("n2", gpus=2)]).request
 
-    assert (request.layout, request.gpus) == (layout, gpus)
+    assert request.layout == layout
+    assert request.gpus == gpus

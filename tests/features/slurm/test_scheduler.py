@@ -48,7 +48,8 @@ def test_waiting_tasks_are_cancelled_and_the_rest_run() -> None:
     instruct(sim, job, "cancel", array="1-3,5-8")
     instruct(sim, job, "update", hold=False)
 
-    assert (outcome(sim, job), ran) == ("cancelled: 7 of its instances", [4, 9])
+    assert outcome(sim, job) == "cancelled: 7 of its instances"
+    assert ran == [4, 9]
 
 
 @pytest.mark.parametrize("nodes", [1, 2])
@@ -105,7 +106,10 @@ def test_a_requeued_job_keeps_its_id_and_counts_its_restarts() -> None:
     sim.run(3)
 
     (entry,) = entries(sim)
-    assert (seen, entry.state, entry.restarts, len(entry.runs)) == ([(1, 0), (1, 1)], "RUNNING", 1, 2)
+    assert seen == [(1, 0), (1, 1)]
+    assert entry.state == "RUNNING"
+    assert entry.restarts == 1
+    assert len(entry.runs) == 2
 
 
 @pytest.mark.parametrize(("line", "end"), [("", "COMPLETED 0:0"), ("--no-requeue", "NODE_FAIL 0:0")])
@@ -138,7 +142,8 @@ def test_a_launch_that_has_lost_its_lease_is_no_run(line: str) -> None:
     sim.run(120)
     outcome(sim, job)
 
-    assert (listed(sim), starts) == ({"1": "COMPLETED 0:0"}, [0])
+    assert listed(sim) == {"1": "COMPLETED 0:0"}
+    assert starts == [0]
 
 
 def test_a_job_that_may_not_run_again_ends_at_a_reboot_as_on_a_lost_host() -> None:
@@ -168,7 +173,8 @@ def test_a_job_outlasts_the_absence_of_a_node_that_nothing_replaces(line: str) -
     sim.run(200)
     outcome(sim, job)
 
-    assert (listed(sim), starts) == ({"1": "COMPLETED 0:0"}, [0])
+    assert listed(sim) == {"1": "COMPLETED 0:0"}
+    assert starts == [0]
 
 
 @pytest.mark.parametrize(
@@ -208,7 +214,8 @@ def test_a_job_whose_log_is_too_long_to_send_is_listed_as_unknown(monkeypatch: p
     before = listed(sim)
     monkeypatch.setattr("mesos_actor.features.slurm.query.MAX_LOG_BYTES", 1)
 
-    assert (before, listed(sim)) == ({"1": "RUNNING None"}, {"1": "PENDING StatesUnknown"})
+    assert before == {"1": "RUNNING None"}
+    assert listed(sim) == {"1": "PENDING StatesUnknown"}
 
 
 def test_a_label_that_is_no_request_hides_no_other_job() -> None:

@@ -18,7 +18,10 @@ def test_the_end_replaces_the_beginning(status: int, code: int, ending: str) -> 
     (record,) = parse_log(BEGUN.encode() + ended.encode())
 
     assert f"{record.state} {record.exit_code}" == ending
-    assert (record.user_ms, record.max_rss_bytes, record.max_rss_task, record.average_rss_bytes) == (12, 300, 1, 200)
+    assert record.user_ms == 12
+    assert record.max_rss_bytes == 300
+    assert record.max_rss_task == 1
+    assert record.average_rss_bytes == 200
 
 
 @pytest.mark.parametrize(

@@ -277,7 +277,9 @@ def test_numpy_arrays_travel_without_pickle(actors: BaseCluster) -> None:
 
     array, total = doubler.ask(Doubler.double, numpy.arange(6, dtype="float32").reshape(2, 3).T).result()
 
-    assert (array.tolist(), str(array.dtype), total) == ([[0, 6], [2, 8], [4, 10]], "float32", 30)
+    assert array.tolist() == [[0, 6], [2, 8], [4, 10]]
+    assert str(array.dtype) == "float32"
+    assert total == 30
     with pytest.raises(InvalidInput, match="ndarray cannot be sent"):
         doubler.ask(Doubler.double, numpy.array([object()]))
 

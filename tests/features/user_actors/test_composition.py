@@ -41,7 +41,8 @@ def test_a_failed_child_restarts_its_parent_and_ends_its_siblings() -> None:
     first.tell(Node.crash)
     sim.run(15)
 
-    assert (actors.info(parent).restarts, actors.info(second).state) == (1, "stopped")
+    assert actors.info(parent).restarts == 1
+    assert actors.info(second).state == "stopped"
     assert parent.ask(Node.stops).result() == 0
 
 

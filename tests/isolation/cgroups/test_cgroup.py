@@ -78,7 +78,8 @@ def test_each_format_is_read(cgroup: Cgroup) -> None:
     assert node.core.procs == [10, 11]
     assert node.cpu.max == (None, 100_000)
     assert node.cpu.weight == 100
-    assert (node.cpuset.cpus_effective, node.memory.max) == ({0, 1, 2, 5}, None)
+    assert node.cpuset.cpus_effective == {0, 1, 2, 5}
+    assert node.memory.max is None
     assert node.core.events["populated"] == 1
 
 
@@ -111,9 +112,16 @@ def test_usage_is_what_the_files_say(cgroup: Cgroup) -> None:
     usage = cgroup.usage()
 
     assert usage is not None
-    assert (usage.memory_bytes, usage.memory_peak_bytes) == (4_096, 0)
-    assert (usage.cpu_us, usage.throttled_us, usage.memory_max_events, usage.pids) == (5_000, 900, 2, 2)
-    assert (usage.read_bytes, usage.write_bytes, usage.cpu_stall_us, usage.io_stall_us) == (1, 2, 4_000, 0)
+    assert usage.memory_bytes == 4_096
+    assert usage.memory_peak_bytes == 0
+    assert usage.cpu_us == 5_000
+    assert usage.throttled_us == 900
+    assert usage.memory_max_events == 2
+    assert usage.pids == 2
+    assert usage.read_bytes == 1
+    assert usage.write_bytes == 2
+    assert usage.cpu_stall_us == 4_000
+    assert usage.io_stall_us == 0
     assert Cgroup("gone", f"{cgroup.directory}/gone").usage() is None
 
 
@@ -323,7 +331,11 @@ def test_totals_are_read_from_what_is_there(cgroup: Cgroup) -> None:
 
     totals = cgroup.totals()
     assert totals is not None
-    assert (totals.memory_peak_bytes, totals.memory_max_events, totals.oom_kills) == (4_096, 4, 2)
-    assert (totals.pids_max_events, totals.read_bytes, totals.write_bytes) == (6, 11, 22)
+    assert totals.memory_peak_bytes == 4_096
+    assert totals.memory_max_events == 4
+    assert totals.oom_kills == 2
+    assert totals.pids_max_events == 6
+    assert totals.read_bytes == 11
+    assert totals.write_bytes == 22
     shutil.rmtree(directory)
     assert cgroup.totals() is None

@@ -124,12 +124,15 @@ def test_an_ended_container_frees_its_processors_for_the_others(host: Host) -> N
     assert host.isolator.ended(B) == Ending()
     host.launch(C, 3)
     host.isolator.cleanup(B)
-    assert (host.cpus(A), host.cpus(C), host.remembered()) == ("3", "0-2", {"c": "0\n1\n2"})
+    assert host.cpus(A) == "3"
+    assert host.cpus(C) == "0-2"
+    assert host.remembered() == {"c": "0\n1\n2"}
 
     host.isolator.ended(C)
     host.isolator.cleanup(C)
     host.isolator.cleanup(C)
-    assert (host.cpus(A), host.remembered()) == ("", {})
+    assert host.cpus(A) == ""
+    assert host.remembered() == {}
 
 
 def test_a_restarted_agent_recovers_the_pinned_processors(host: Host) -> None:
@@ -144,9 +147,11 @@ def test_a_restarted_agent_recovers_the_pinned_processors(host: Host) -> None:
     with pytest.raises(IsolatorError, match="3 processors wanted, 1 of 4 can be had"):
         host.launch(D, 3)
     host.isolator.cleanup(C)
-    assert (host.cpus(A), host.cpus(B)) == ("1-3", "0")
+    assert host.cpus(A) == "1-3"
+    assert host.cpus(B) == "0"
     host.launch(D, 2)
-    assert (host.cpus(D), host.cpus(A)) == ("1-2", "3")
+    assert host.cpus(D) == "1-2"
+    assert host.cpus(A) == "3"
 
 
 def test_processors_that_are_gone_after_a_restart_are_reported(host: Host) -> None:
@@ -174,7 +179,8 @@ def test_a_repeated_preparation_gives_the_same_processors(host: Host) -> None:
     host.launch(A, 2)
     host.launch(A, 2)
 
-    assert (host.cpus(A), host.remembered()) == ("0-1", {"a": "0\n1"})
+    assert host.cpus(A) == "0-1"
+    assert host.remembered() == {"a": "0\n1"}
 
 
 def test_agent_without_the_controller_refuses(tmp_path: Path) -> None:
@@ -200,7 +206,8 @@ def test_a_launch_fails_if_another_container_cannot_leave_its_processors(host: H
         host.launch(B, 1)
     (Path(host.tree.of(A).directory) / "cpuset.cpus").touch()
     host.isolator.cleanup(B)
-    assert (host.cpus(A), host.remembered()) == ("", {})
+    assert host.cpus(A) == ""
+    assert host.remembered() == {}
 
 
 def test_only_pinning_is_slow(host: Host) -> None:
@@ -356,14 +363,16 @@ def test_refusal_counts_the_processors_and_names_no_container() -> None:
         pool.assign("b", 2, keep=1)
     with pytest.raises(NotEnoughProcessors, match=r"^1 processors wanted, 0 of 0 can be had$"):
         ProcessorInventory(()).assign("a", 1)
-    assert (pool.units_of("a"), pool.unassigned) == ((0, 1), (2, 3))
+    assert pool.units_of("a") == (0, 1)
+    assert pool.unassigned == (2, 3)
 
 
 def test_processor_that_is_gone_or_anothers_is_lost() -> None:
     pool = ProcessorInventory(TWO_NODES[:2])
 
     assert pool.recover({"a": (0, 5), "b": (0, 1)}) == {"a": (5,), "b": (0,)}
-    assert (pool.units_of("a"), pool.units_of("b")) == ((0,), (1,))
+    assert pool.units_of("a") == (0,)
+    assert pool.units_of("b") == (1,)
 
 
 @given(st.sets(st.integers(0, 600), min_size=1))

@@ -133,8 +133,10 @@ def test_memory_limit_is_the_request_unless_named() -> None:
 def test_small_limits_are_raised_to_the_kernels_minimum() -> None:
     found = contents(Limits(cpus_request_milli=1, cpus_limit_milli=1, mem_request_bytes=1, mem_limit_bytes=2))
 
-    assert (found["cpu.weight"], found["cpu.max"]) == (str(WEIGHT_MIN), f"{QUOTA_MIN_US} {PERIOD_US}")
-    assert (found["memory.low"], found["memory.max"]) == (str(MEM_MIN_BYTES), str(MEM_MIN_BYTES))
+    assert found["cpu.weight"] == str(WEIGHT_MIN)
+    assert found["cpu.max"] == f"{QUOTA_MIN_US} {PERIOD_US}"
+    assert found["memory.low"] == str(MEM_MIN_BYTES)
+    assert found["memory.max"] == str(MEM_MIN_BYTES)
 
 
 @given(asked())
@@ -190,7 +192,8 @@ def test_updated_limits_do_not_depend_on_the_previous_limits(before: Limits, aft
 def test_shares_are_as_the_requests(one: int, other: int) -> None:
     """To a hundredth of a cpu, up to 100 cpus."""
     if min(one, other) >= 10 and max(one, other) <= 100_000:
-        assert (weight_of(one), weight_of(other)) == (one // 10, other // 10)
+        assert weight_of(one) == one // 10
+        assert weight_of(other) == other // 10
     assert (weight_of(one) <= weight_of(other)) or one > other
 
 

@@ -175,7 +175,8 @@ def test_a_command_runs_like_its_task(
     result = real.expect(ProbeResult)
     real.do(port.close)
 
-    assert (result.code, text in result.text) == (code, True)
+    assert result.code == code
+    assert text in result.text
 
 
 def test_a_command_that_stops_its_supervisor_leaves_no_process(real: RealBench, tmp_path: Path) -> None:

@@ -40,7 +40,8 @@ def test_whatever_user_an_image_names_it_has_only_its_teams_ids(inside: int) -> 
     mapping = choose_mapping(owner, FIRST_ID, starts_as, ())
 
     user = mapping.host_user(starts_as)
-    assert (user.user_id, user.group_id) == (998, 997)
+    assert user.user_id == 998
+    assert user.group_id == 997
     assert {group for group in user.groups if not mapping.is_subordinate(group)} == set(owner.groups)
     for extents, own in ((mapping.user_extents(), (998,)), (mapping.group_extents(), owner.groups)):
         assert all(low.inside + low.size <= high.inside for low, high in pairwise(sorted(extents)))

@@ -43,8 +43,11 @@ def test_fields_are_known_plain_and_in_order() -> None:
     assert msgpack.unpackb(msgpack.packb(fields)) == fields
     assert fields["namespaces"] == ["user", "mount", "pid", "ipc", "uts", "net"]
     assert [entry["target"] for entry in fields["volumes"]] == ["/a", "/mnt/sandbox", "/a/b"]
-    assert (fields["cwd"], fields["uid_map"], fields["user"]) == ("/mnt/sandbox", [[0, 1000, 1]], [0, 0, []])
-    assert (fields["effective"], fields["bounding"]) == (1 << 5, 1 << 5 | 1)
+    assert fields["cwd"] == "/mnt/sandbox"
+    assert fields["uid_map"] == [[0, 1000, 1]]
+    assert fields["user"] == [0, 0, []]
+    assert fields["effective"] == 1 << 5
+    assert fields["bounding"] == 1 << 5 | 1
     assert fields["seccomp"] == default_program(("KILL", "CHOWN"), "x86_64")
 
 
@@ -94,7 +97,9 @@ def test_overlay_that_cannot_be_mounted_is_refused(overlay: Overlay, root: str, 
 def test_proc_is_fresh_with_a_pid_namespace_and_masked() -> None:
     fields = fields_of(Confinement(), "x86_64")
 
-    assert (fields["proc"], fields["sys"], fields["dev"]) == (True, False, False)
+    assert fields["proc"] is True
+    assert fields["sys"] is False
+    assert fields["dev"] is False
     assert "/proc/kcore" in fields["masked"]
     assert not any(path.startswith("/sys") for path in fields["masked"])
 

@@ -342,7 +342,8 @@ def test_the_agent_hears_of_the_images_check_and_data_also_after_its_restart(ben
     image = bench.expect(ContainerStarted, name).image
     assert image is not None and image.check is not None
     assert image.unmounted_paths == ("/lost",)
-    assert (image.check.argv, image.check.interval_ms) == (("/bin/sh", "-c", "true"), 5_000)
+    assert image.check.argv == ("/bin/sh", "-c", "true")
+    assert image.check.interval_ms == 5_000
 
     bench.restart_agent()
     bench.send(RecoverContainers((name,)))

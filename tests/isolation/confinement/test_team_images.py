@@ -271,7 +271,8 @@ def test_a_chosen_user_is_the_teams_on_the_host(team: TeamBench, user: str, ids:
     team.expect(ContainerExited, "c")
 
     written = team.sandbox("c") / "ids"
-    assert (written.read_text(), written.stat().st_uid) == (f"{ids}\n", TEAM)
+    assert written.read_text() == f"{ids}\n"
+    assert written.stat().st_uid == TEAM
 
 
 @pytest.mark.parametrize("stop_signal", [None, "TERM"])

@@ -81,7 +81,8 @@ def test_only_others_signals_are_forwarded_and_a_kill_waits_for_all_processes(st
     os.kill(init, signal.SIGTERM)
     subprocess.run(["sh", "-c", f"kill -USR1 {waiter.pid}"], check=True)
 
-    assert (waiter.wait(TIMEOUT_S), (tmp_path / "out").read_text()) == (3, "ready\nlast\n")
+    assert waiter.wait(TIMEOUT_S) == 3
+    assert (tmp_path / "out").read_text() == "ready\nlast\n"
 
 
 def test_stops_do_not_end_the_helpers(start: Start) -> None:

@@ -142,7 +142,9 @@ def test_whole_gpus_are_allocated_and_released() -> None:
     assert addresses(pool.assign("a", 3)) == [0, 1, 3]
     pool.release("a")
     pool.release("a")
-    assert (len(pool.unassigned), pool.held("a"), addresses(pool.held("b"))) == (3, (), [2])
+    assert len(pool.unassigned) == 3
+    assert pool.held("a") == ()
+    assert addresses(pool.held("b")) == [2]
 
 
 def test_a_request_for_too_many_gpus_changes_nothing() -> None:
@@ -162,7 +164,9 @@ def test_recovery_keeps_what_is_still_there() -> None:
     zero, one, gone = "0000:00:00.0", "0000:01:00.0", "0000:ff:00.0"
 
     assert pool.recover({"a": [one, gone], "b": [one, zero]}) == {"a": (gone,), "b": (one,)}
-    assert (addresses(pool.held("a")), addresses(pool.held("b")), len(pool.unassigned)) == ([1], [0], 0)
+    assert addresses(pool.held("a")) == [1]
+    assert addresses(pool.held("b")) == [0]
+    assert len(pool.unassigned) == 0
 
 
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 5)), max_size=20))

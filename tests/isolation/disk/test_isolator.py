@@ -149,7 +149,8 @@ def test_sandbox_past_its_limit_is_ended_at_the_next_look(bench: Bench) -> None:
     bench.schedule.advance(0.1)
 
     ((container_id, limitation),) = bench.limited
-    assert (container_id, limitation.kind) == (A, "disk")
+    assert container_id == A
+    assert limitation.kind == "disk"
     assert limitation.text.startswith("disk limit of 2 MiB exceeded, in use 30")
     assert limitation.text.endswith(" KiB, biggest directory 'data' with 3 MiB")
     bench.schedule.advance(60)
@@ -176,7 +177,8 @@ def test_usage_comes_from_the_last_scan(bench: Bench) -> None:
     bench.schedule.advance(15)
 
     used, limit = bench.usage(A)
-    assert (MIB <= used < MIB + 100_000, limit) == (True, 10 * MIB)
+    assert MIB <= used < MIB + 100_000
+    assert limit == 10 * MIB
 
 
 def test_scanning_takes_at_most_half_the_time(bench: Bench) -> None:
@@ -271,10 +273,12 @@ def test_lower_limit_comes_once_less_is_in_use(bench: Bench) -> None:
     bench.fill(A, 3)
     bench.isolator.update(A, launch(A, 2))
     bench.schedule.advance(15)
-    assert (bench.limited, bench.usage(A)[1]) == ([], 4 * MIB)
+    assert bench.limited == []
+    assert bench.usage(A)[1] == 4 * MIB
     bench.fill(A, 1)
     bench.schedule.advance(15)
-    assert (bench.limited, bench.usage(A)[1]) == ([], 2 * MIB)
+    assert bench.limited == []
+    assert bench.usage(A)[1] == 2 * MIB
     bench.fill(A, 3)
     bench.schedule.advance(15)
     assert [name for name, _ in bench.limited] == [A]
@@ -290,7 +294,8 @@ def test_executor_gets_a_limit_with_its_first_task_and_loses_it_with_the_last(be
     bench.isolator.update(A, launch(A, 0))
     bench.fill(A, 3)
     bench.schedule.advance(60)
-    assert (bench.limited, bench.usage(A)[1]) == ([], 0)
+    assert bench.limited == []
+    assert bench.usage(A)[1] == 0
 
 
 def test_command_that_gets_a_limit_later_is_looked_at(bench: Bench) -> None:
@@ -369,7 +374,8 @@ def test_counted_sandbox_is_ended_for_what_its_file_system_says(counted: Bench) 
     counted.run(A, 2)
     quotas_of(counted).used[FIRST_PROJECT] = 2 * MIB
     counted.schedule.advance(15)
-    assert (counted.limited, counted.usage(A)) == ([], (2 * MIB, 2 * MIB))
+    assert counted.limited == []
+    assert counted.usage(A) == (2 * MIB, 2 * MIB)
     quotas_of(counted).used[FIRST_PROJECT] = 12 * MIB
     counted.schedule.advance(15)
 

@@ -46,19 +46,22 @@ def test_task_that_fills_its_disk_is_ended_and_its_neighbour_is_not(bench: DiskB
     bench.shell(HOG, 4, f"mkdir -p a/b; mv '{tmp_path}/big' a/b/big; sleep 1000")
 
     exited = bench.expect(ContainerExited, HOG)
-    assert (exited.limitation, exited.signal) == ("disk", 9)
+    assert exited.limitation == "disk"
+    assert exited.signal == 9
     assert "disk limit of 4 MiB exceeded, in use " in exited.text
     assert "biggest directory 'a/b' with 6 MiB" in exited.text
     deadline_s = time.monotonic() + DEADLINE_S
     while bench.usage(NEIGHBOUR).disk_bytes < MIB:
         assert time.monotonic() < deadline_s, "no scan after the neighbour has written"
     usage = bench.usage(NEIGHBOUR)
-    assert (MIB <= usage.disk_bytes < 2 * MIB, usage.disk_limit_bytes) == (True, 4 * MIB)
+    assert MIB <= usage.disk_bytes < 2 * MIB
+    assert usage.disk_limit_bytes == 4 * MIB
 
     bench.restart_agent()
     bench.send(RecoverContainers((NEIGHBOUR, HOG)))
     recovered = {one.container_id: one for one in bench.expect(ContainersRecovered).containers}
-    assert (recovered[NEIGHBOUR].running, recovered[HOG].limitation) == (True, "disk")
+    assert recovered[NEIGHBOUR].running is True
+    assert recovered[HOG].limitation == "disk"
     bench.send(KillContainer(NEIGHBOUR, 0))
     assert bench.expect(ContainerExited, NEIGHBOUR).limitation == ""
     bench.forget(NEIGHBOUR, HOG)

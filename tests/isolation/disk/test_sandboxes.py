@@ -156,10 +156,13 @@ def test_name_that_a_task_chose_is_shown_as_text(name: str, shown: str) -> None:
 def test_project_ids_are_used_again_last() -> None:
     ids = ProjectIds(10, 13, used=[11, 99])
 
-    assert [ids.allocate(), ids.allocate()] == [10, 12]
+    assert ids.allocate() == 10
+    assert ids.allocate() == 12
     ids.release(10)
     ids.release(77)
-    assert [ids.allocate(), ids.allocate(), ids.allocate()] == [13, 10, None]
+    assert ids.allocate() == 13
+    assert ids.allocate() == 10
+    assert ids.allocate() is None
     with pytest.raises(ValueError, match="is not a range above 0"):
         ProjectIds(0, 5)
 

@@ -78,7 +78,8 @@ def test_a_full_disk_is_told_until_there_is_room(bench: Bench) -> None:
 
     first, *more = bench.after(2)
     assert isinstance(first, DiskSpace)
-    assert (first.lacking, first.missing_bytes) == ("space", 2 * GIB - GIB // 2)
+    assert first.lacking == "space"
+    assert first.missing_bytes == 2 * GIB - GIB // 2
     assert "is full: 512 MiB of 102400 MiB are free" in first.text
     assert len(more) >= 1 / FULL_LOOK_S
     bench.free_bytes = 3 * GIB
@@ -110,7 +111,9 @@ def test_a_read_only_disk_is_told_until_it_may_be_written(bench: Bench, monkeypa
     monkeypatch.setattr(Reserve, "read_only", True)
     (told,) = bench.after(20)
     assert isinstance(told, ReportCondition)
-    assert (told.kind, told.blocks_launches, "is read-only" in told.text) == ("disk-read-only", True, True)
+    assert told.kind == "disk-read-only"
+    assert told.blocks_launches is True
+    assert "is read-only" in told.text
     monkeypatch.setattr(Reserve, "read_only", False)
     assert bench.after(20) == [ReportCondition("disk-read-only", "", blocks_launches=True)]
 
@@ -164,12 +167,15 @@ def test_sandboxes_are_measured(bench: Bench, tmp_path: Path) -> None:
     question = MeasureSandboxes(((FRAMEWORK, A), (FRAMEWORK, B), (FRAMEWORK, ContainerId(".."))))
 
     bench.port.on_message(AGENT, "", Principal("executor:a"), question)
-    assert (bench.after(0), bench.logged) == ([], ["unexpected_message"])
+    assert bench.after(0) == []
+    assert bench.logged == ["unexpected_message"]
     bench.port.on_message(AGENT, "", OWN, question)
     (answer,) = bench.after(0)
     assert isinstance(answer, SandboxSizes)
     (size,) = answer.sizes
-    assert (size.container_id, size.inodes, size.used_bytes >= 1 << 20) == (A, 2, True)
+    assert size.container_id == A
+    assert size.inodes == 2
+    assert size.used_bytes >= 1 << 20
     assert "1 MiB of it in its directory 'out'" in size.text
 
     bench.port.download_bytes = lambda sandbox: GIB * (sandbox.name == A)

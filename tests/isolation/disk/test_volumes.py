@@ -32,8 +32,10 @@ def test_repeats_keep_the_data_and_deleting_follows_no_link(tmp_path: Path) -> N
 
     assert not tend(tmp_path, "create").error
     assert tend(tmp_path, "measure").used_bytes >= 100_000
-    assert [tend(tmp_path, "delete").error, tend(tmp_path, "delete").error] == ["", ""]
-    assert (path.exists(), (tmp_path / "outside/file").exists()) == (False, True)
+    assert tend(tmp_path, "delete").error == ""
+    assert tend(tmp_path, "delete").error == ""
+    assert not path.exists()
+    assert (tmp_path / "outside/file").exists()
 
 
 def test_a_missing_disk_or_directory_is_never_replaced_by_an_empty_one(tmp_path: Path) -> None:

@@ -162,7 +162,8 @@ def test_standard_input_arrives_once_and_in_order(  # type: ignore[no-redef]
     bench.send(WriteFile(A, launch.framework_id, STDIN, 0, b"x"))
 
     answer = bench.expect(FileData)
-    assert (answer.size_bytes, answer.closed) == (0, True)
+    assert answer.size_bytes == 0
+    assert answer.closed is True
     assert "containers of type docker have an empty standard input" in answer.error
 
 
@@ -193,11 +194,14 @@ def test_limits_are_the_engines_and_change_live(bench: Any, make_launch: MakeLau
     bench.send(make_launch(A, Command(("sleep", "1")), limits=limits))
     bench.expect(ContainerStarted, A)
     host = only(engine).parameters["HostConfig"]
-    assert (host["CpuQuota"], host["Memory"], host["PidsLimit"]) == (50_000, 64 << 20, 9)
+    assert host["CpuQuota"] == 50_000
+    assert host["Memory"] == 64 << 20
+    assert host["PidsLimit"] == 9
 
     bench.send(UpdateContainer(A, Resources(), TaskLimits(cpus_milli=1_500)))
     bench.until(lambda: host["CpuQuota"] == 150_000, "the update")
-    assert (host["MemorySwap"], host["PidsLimit"]) == (-1, -1)
+    assert host["MemorySwap"] == -1
+    assert host["PidsLimit"] == -1
     bench.send(UpdateContainer(A, Resources(), TaskLimits(io_weight=5)))
     assert [fields["text"] for event, fields in bench.inbox.logged if event == "update_refused"] == [
         "limits: io_weight is 5, which Docker Engine cannot keep; leave it out, or use container.type 'linux'"
@@ -217,14 +221,16 @@ def test_limit_that_the_engine_cannot_keep_fails_the_launch(bench: Any, make_lau
     bench.send(make_launch(A, Command(("true",)), limits=TaskLimits(io_weight=5)))
 
     failed = bench.expect(ContainerFailed, A)
-    assert (failed.reason, "io_weight is 5" in failed.text) == ("spawn", True)
+    assert failed.reason == "spawn"
+    assert "io_weight is 5" in failed.text
 
 
 def test_oom_is_reported(bench: Any, make_launch: MakeLaunch) -> None:
     bench.send(msgspec.structs.replace(make_launch(A, Command(("oom",))), resources=Resources.parse("mem:64")))
 
     exited = bench.expect(ContainerExited, A)
-    assert (exited.signal, exited.limitation) == (9, "memory")
+    assert exited.signal == 9
+    assert exited.limitation == "memory"
     assert exited.text == "out of memory: it went past its limit of 67108864 bytes"
 
 
@@ -400,7 +406,8 @@ def test_a_recovery_needs_no_engine_and_leftovers_go_when_it_is_back(
     bench.send(RecoverContainers((A, B)))
 
     running, finished = bench.expect(ContainersRecovered).containers
-    assert (running.running, finished.exit_status) == (True, 0)
+    assert running.running is True
+    assert finished.exit_status == 0
     engine.away = False
     bench.until(lambda: leftover not in engine.containers, "the removal")
     bench.send(KillContainer(A, 0))
@@ -426,7 +433,8 @@ def test_container_that_somebody_else_removed_is_told_as_unknown(
     engine.remove(only(engine).engine_id)
 
     exited = bench.expect(ContainerExited, A)
-    assert (exited.exit_status, exited.signal) == (None, None)
+    assert exited.exit_status is None
+    assert exited.signal is None
     assert "somebody removed the container" in exited.text
 
 

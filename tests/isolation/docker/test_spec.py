@@ -188,14 +188,16 @@ def test_everything_at_once() -> None:
 def test_entrypoint(entrypoint: tuple[str, ...] | None, told: list[str] | None) -> None:
     body = parameters(Command(("x",), container=ContainerSpec("app:1", entrypoint=entrypoint)))
 
-    assert (body.get("Entrypoint"), body["Cmd"]) == (told, ["x"])
+    assert body.get("Entrypoint") == told
+    assert body["Cmd"] == ["x"]
 
 
 def test_hostname_and_dropped_capabilities() -> None:
     spec = ContainerSpec("app:1", hostname="db", dropped_capabilities=("cap_net_raw", "SYS_ADMIN"))
     body = parameters(Command(("x",), container=spec))
 
-    assert (body["Hostname"], body["HostConfig"]["CapDrop"]) == ("db", ["NET_RAW"])
+    assert body["Hostname"] == "db"
+    assert body["HostConfig"]["CapDrop"] == ["NET_RAW"]
 
 
 def test_ports_are_published_on_the_engines_bridge() -> None:
@@ -235,7 +237,8 @@ def test_what_is_run(command: Command, found: dict[str, Any]) -> None:
 def test_small_requests_are_raised_to_what_works() -> None:
     host = parameters(Command(("x",), container=ContainerSpec("app")), "cpus:0.001;mem:1")["HostConfig"]
 
-    assert (host["CpuShares"], host["Memory"]) == (2, 32 << 20)
+    assert host["CpuShares"] == 2
+    assert host["Memory"] == 32 << 20
 
 
 @pytest.mark.parametrize(
@@ -305,6 +308,7 @@ def test_a_team_cannot_choose_a_user_because_the_engines_users_are_the_hosts() -
     of_team = LaunchContainer(A, FrameworkId("f"), command, Resources(), private=True, team_name="ads")
 
     body = parameters(command)
-    assert (body["User"], body["HostConfig"]["Init"]) == ("root", True)
+    assert body["User"] == "root"
+    assert body["HostConfig"]["Init"] is True
     with pytest.raises(CommandError, match="as its Unix user"):
         create_parameters(of_team, "app:1", "/w/sandbox", "key", {})

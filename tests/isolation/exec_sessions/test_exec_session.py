@@ -71,7 +71,8 @@ def test_a_locked_stream_delays_only_its_tenant() -> None:
         for name in ("ads", "lab"):
             sessions[name].unlocked.set()
             result = await results.get()
-            assert (result.session, result.data) == (name, b"output")
+            assert result.session == name
+            assert result.data == b"output"
 
     asyncio.run(asyncio.wait_for(play(), PATIENCE_S))
 
@@ -165,7 +166,8 @@ def test_a_terminal_is_resized_survives_the_end_of_input_and_turns_ctrl_c_into_s
             output += bench.read().data
         bench.ask(WriteExec(ID, "s", 1, b"\x03"))
 
-        assert (output.split(), bench.rest()[1]) == ([b"30", b"65535"], signal.SIGINT)
+        assert output.split() == [b"30", b"65535"]
+        assert bench.rest()[1] == signal.SIGINT
 
 
 @pytest.mark.parametrize("first_to_end", ["command", "task", "agent"])

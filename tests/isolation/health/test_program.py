@@ -77,11 +77,14 @@ def test_a_check_that_cannot_be_killed_makes_the_host_sick_and_is_not_started_tw
         ("health-check", True),
         ("unchecked", False),
     ]
-    assert (len(runs), timers, port.findings()) == (1, [], (sent[0],))
+    assert len(runs) == 1
+    assert timers == []
+    assert port.findings() == (sent[0],)
 
     runs[0]("")  # a result after the time limit does not count
     timers.pop()()
-    assert (len(runs), port.findings()) == (2, (sent[0],))
+    assert len(runs) == 2
+    assert port.findings() == (sent[0],)
 
 
 def test_noexec_is_found_also_for_a_directory_that_does_not_exist_yet(tmp_path: Path) -> None:

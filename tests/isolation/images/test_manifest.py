@@ -57,7 +57,8 @@ def test_environment_user_and_directory() -> None:
     run = run_in_image(Command((), env={"A": "task"}), image)
 
     assert run.env == {"PATH": DEFAULT_PATH, "A": "task", "B": "1=2"}
-    assert (run.working_dir, run.user) == ("/srv", "www:web")
+    assert run.working_dir == "/srv"
+    assert run.user == "www:web"
     assert run_in_image(Command((), user="me"), image).user == "me"
     assert run_in_image(Command(("x",)), ImageConfig()).working_dir == "/"
 

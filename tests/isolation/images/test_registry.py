@@ -68,7 +68,8 @@ def pull(registry: Registry, store: ImageStore, monkeypatch: pytest.MonkeyPatch)
 def test_image_is_pulled_by_its_tag_and_by_its_digest(pull: Pull, registry: Registry, store: ImageStore) -> None:
     image = pull()
 
-    assert (image.config.cmd, image.layers) == (("run",), (sha(LAYER),))
+    assert image.config.cmd == ("run",)
+    assert image.layers == (sha(LAYER),)
     assert pull(f"@{sha(registry.tags['v1'])}") == image
     assert [path for path, _ in registry.requests if sha(LAYER) in path] == [f"/v2/team/app/blobs/{sha(LAYER)}"]
 
@@ -397,7 +398,8 @@ def test_a_lookup_logs_in_and_needs_no_get_if_head_tells_the_digest(registry: Re
     registry.requests.clear()
     handler: Any = registry.server.RequestHandlerClass
     handler.do_HEAD = lambda self: self.tell(200, Docker_Content_Digest=digest)
-    assert (look_up_image(image, RegistryOptions(), None).digest, registry.requests) == (digest, [])
+    assert look_up_image(image, RegistryOptions(), None).digest == digest
+    assert registry.requests == []
 
 
 def test_a_mirror_is_asked_first_and_never_gets_the_login(registry: Registry, store: ImageStore) -> None:

@@ -295,7 +295,8 @@ def test_collection_removes_the_image_used_longest_ago_and_never_one_in_use(stor
     store.release("c.2")
 
     first = store.collect(max_bytes=45_000)
-    assert (first.images, store.find("old")) == ((images["old"].image_id,), None)
+    assert first.images == (images["old"].image_id,)
+    assert store.find("old") is None
     assert store.collect(max_bytes=0).images == (images["new"].image_id,)
     assert store.find("held") == images["held"]
     assert names(tmp_path / "store") == {**EMPTY, "layers": 2, "s": 2, "images": 1, "names": 1, "holds": 1}

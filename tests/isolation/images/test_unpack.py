@@ -87,7 +87,10 @@ def test_files_directories_and_links_are_what_the_archive_says(root: Path) -> No
         "pipe": ("special", stat.S_IFIFO, 0),
         "sh": ("link", "/bin/su"),
     }
-    assert (unpacked.entries, unpacked.opaque, unpacked.implied, unpacked.skipped) == (7, (), (), {})
+    assert unpacked.entries == 7
+    assert unpacked.opaque == ()
+    assert unpacked.implied == ()
+    assert unpacked.skipped == {}
     assert unpacked.size_bytes == 8 * 4096 - 4096 + 4096
     assert (root / "bin").stat().st_mtime == 1_000
 
@@ -340,7 +343,9 @@ def test_owners_and_capabilities_are_kept_by_root(root: Path) -> None:
     unpacked = unpack(archive(owned, link("l", "x", uid=5)), root)
 
     stats = (root / "ping").stat()
-    assert (stats.st_uid, stats.st_gid, (root / "l").lstat().st_uid) == (1234, 70_000, 5)
+    assert stats.st_uid == 1234
+    assert stats.st_gid == 70_000
+    assert (root / "l").lstat().st_uid == 5
     assert os.getxattr(root / "ping", "security.capability") == capability
     assert unpacked.skipped == {"extended attribute trusted.x": 1}
 

@@ -248,7 +248,8 @@ def test_a_launcher_that_has_not_said_a_word_is_named_too(tmp_path: Path) -> Non
         fcntl.flock(held, fcntl.LOCK_EX)
         said_then = [outlet.go_on() for _ in range(SILENT_PROBES + 1)]
     ((kind, text),) = said_then[-1]
-    assert (kind, "kill -CONT 4711" in text) == ("launcher", True)
+    assert kind == "launcher"
+    assert "kill -CONT 4711" in text
     assert "does not start" in outlet.go_on()[0][1], "it is gone, and its number is still there"
     client.close()
     launcher.close()

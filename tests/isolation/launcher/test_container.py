@@ -42,7 +42,8 @@ def test_a_command_that_reads_no_more_has_all_it_wants(pipe: InputPipe) -> None:
 
     pipe.write(0, b"x", end=False)
 
-    assert (pipe.ended, pipe.taken_bytes) == (True, 0)
+    assert pipe.ended is True
+    assert pipe.taken_bytes == 0
 
 
 def test_input_is_closed_only_after_all_data_is_written(pipe: InputPipe) -> None:

@@ -83,13 +83,14 @@ def test_the_log_is_synced_only_for_an_exit_that_is_old_and_unacknowledged(bench
     bench.watcher.forget("a")
     bench.watcher.on_time()
     bench.synced_bytes()
-    assert not bench.syncs
+    assert bench.syncs == 0
 
     bench.now_s += SYNC_AFTER_S
     assert bench.watcher.next_time() == bench.now_s
     bench.watcher.on_time()
     bench.synced_bytes()
-    assert (bench.syncs, bench.watcher.next_time()) == (1, None)
+    assert bench.syncs == 1
+    assert bench.watcher.next_time() is None
 
 
 def test_exits_during_a_sync_are_reported_and_get_the_next_one(bench: Bench) -> None:
@@ -98,10 +99,13 @@ def test_exits_during_a_sync_are_reported_and_get_the_next_one(bench: Bench) -> 
     second_bytes = bench.end("b")
     bench.watcher.on_time()
 
-    assert ([event["id"] for event in bench.watcher.events], bench.syncs) == (["a", "b"], 0)
-    assert (bench.synced_bytes(), bench.syncs) == (first_bytes, 1)
+    assert [event["id"] for event in bench.watcher.events] == ["a", "b"]
+    assert bench.syncs == 0
+    assert bench.synced_bytes() == first_bytes
+    assert bench.syncs == 1
     bench.watcher.on_time()
-    assert (bench.synced_bytes(), bench.syncs) == (second_bytes, 2)
+    assert bench.synced_bytes() == second_bytes
+    assert bench.syncs == 2
 
 
 def test_a_compaction_waits_for_the_running_sync_and_goes_before_the_next(
@@ -118,7 +122,8 @@ def test_a_compaction_waits_for_the_running_sync_and_goes_before_the_next(
     bench.watcher.on_time()
 
     assert bench.synced_bytes() == (bench.path / "exits.log").stat().st_size < long_bytes
-    assert (bench.syncs, bench.said) == (2, [])
+    assert bench.syncs == 2
+    assert bench.said == []
 
 
 def test_a_sync_covers_the_exits_of_its_own_turn(bench: Bench) -> None:
@@ -127,7 +132,8 @@ def test_a_sync_covers_the_exits_of_its_own_turn(bench: Bench) -> None:
     bench.watcher.on_time()
     assert bench.watcher.flush()
 
-    assert (bench.synced_bytes(), bench.watcher.next_time()) == (bench.log.size_bytes, None)
+    assert bench.synced_bytes() == bench.log.size_bytes
+    assert bench.watcher.next_time() is None
 
 
 def test_a_failed_sync_is_logged_and_not_marked(bench: Bench) -> None:
@@ -135,7 +141,8 @@ def test_a_failed_sync_is_logged_and_not_marked(bench: Bench) -> None:
     bench.end("a")
     bench.watcher.on_time()
 
-    assert (bench.synced_bytes(), bench.said) == (before_bytes, ["cannot sync the exit log: [Errno 5] broken"])
+    assert bench.synced_bytes() == before_bytes
+    assert bench.said == ["cannot sync the exit log: [Errno 5] broken"]
 
 
 def test_the_loop_syncs_when_no_thread_can_be_started(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -147,7 +154,8 @@ def test_the_loop_syncs_when_no_thread_can_be_started(bench: Bench, monkeypatch:
     written_bytes = bench.end("a")
     bench.watcher.on_time()
 
-    assert (bench.syncs, bench.synced_bytes()) == (1, written_bytes)
+    assert bench.syncs == 1
+    assert bench.synced_bytes() == written_bytes
 
 
 NAME = "exits.log"
@@ -201,7 +209,8 @@ def test_torn_tail_is_cut_kept_aside_and_written_over(directory: int, tmp_path: 
         file.write(frame(["forget", "b"], log._log, log.size_bytes)[:-2])
 
     again = ExitLog(directory, NAME)
-    assert (again.recovered, again.damage) == ([["forget", "a"]], "")
+    assert again.recovered == [["forget", "a"]]
+    assert again.damage == ""
     assert again.cut_bytes > 0
     assert (tmp_path / "exits.log.damaged").stat().st_size == again.cut_bytes
     again.add(["forget", "c"])
@@ -261,7 +270,8 @@ def test_what_a_power_cut_took_of_what_was_not_synced_is_no_damage(
     monkeypatch.setattr(exit_log, "boot_id", lambda: "the next boot")
 
     again = reopened(directory)
-    assert (again.recovered, again.damage) == ([["forget", "synced"]], "")
+    assert again.recovered == [["forget", "synced"]]
+    assert again.damage == ""
 
 
 def test_foreign_file_is_refused(directory: int, tmp_path: Path) -> None:
@@ -314,7 +324,8 @@ def test_any_prefix_gives_a_prefix_of_the_records(records: list[list[Any]], cut:
     data = whole[:cut]
 
     found, good, damage = read_records(data, LOG, 0)
-    assert (found, damage) == (records[: len(found)], "")
+    assert found == records[: len(found)]
+    assert damage == ""
     assert good <= len(data)
     found, _, damage = read_records(data, LOG, len(whole))
     assert (found == records) == (damage == "")
@@ -329,7 +340,8 @@ def test_any_changed_byte_is_noticed_and_costs_no_other_record(records: list[lis
     found, _, damage = read_records(bytes(data), LOG, len(whole))
 
     if data == whole:
-        assert (found, damage) == (records, "")
+        assert found == records
+        assert damage == ""
     else:
         lost = found.index(MISSING)
         assert found[:lost] + records[lost : lost + 1] + found[lost + 1 :] == records
@@ -344,8 +356,13 @@ def test_replay_gives_what_was_written_down() -> None:
     found, boots = replay([["boot", "x"], *running.records(), *ended.records(), ["kill", "unheard of", 1]])
 
     assert boots == {"r": "x", "e": "x"}
-    assert (found["r"].pid, found["r"].times, found["r"].killed, found["r"].ended) == (7, (1, 2), True, False)
-    assert (found["e"].ended, found["e"].code, found["e"].text) == (True, -15, "words")
+    assert found["r"].pid == 7
+    assert found["r"].times == (1, 2)
+    assert found["r"].killed is True
+    assert found["r"].ended is False
+    assert found["e"].ended is True
+    assert found["e"].code == -15
+    assert found["e"].text == "words"
     assert set(found) == {"r", "e"}
 
 
@@ -354,5 +371,8 @@ def test_replay_goes_on_behind_missing_records() -> None:
         [["boot", "x"], MISSING, ["started", "r", 7, 1, 2], ["exited", "e", 3, False, ""], ["kill", "?", 1]]
     )
 
-    assert (found["r"].pid, found["e"].code, found["e"].ended, boots["r"]) == (7, 3, True, "")
+    assert found["r"].pid == 7
+    assert found["e"].code == 3
+    assert found["e"].ended is True
+    assert boots["r"] == ""
     assert set(found) == {"r", "e"}

@@ -198,7 +198,8 @@ def test_a_command_that_ends_while_the_launcher_stands_still_does_not_count_as_k
     launcher.send_signal(signal.SIGCONT)
 
     exited = link.hear_kind("exited")
-    assert (exited["code"], exited["killed"]) == (status, False)
+    assert exited["code"] == status
+    assert exited["killed"] is False
 
 
 def test_inputs_leave_descriptors_for_other_launches(host: Host, tmp_path: Path) -> None:

@@ -46,7 +46,8 @@ def test_redirect(
         assert (directory / name).stat().st_mode & 0o777 == (0o600 if name == "old" else 0o640)
         assert capfd.readouterr().out == f"mesos-actor: this output is in {directory / name}\n"
     else:
-        assert (capfd.readouterr().out, (directory / "old").read_text()) == ("words", "an earlier attempt")
+        assert capfd.readouterr().out == "words"
+        assert (directory / "old").read_text() == "an earlier attempt"
 
 
 def test_a_series_continues_its_file_and_both_streams_keep_their_order(
@@ -68,5 +69,8 @@ def test_a_series_continues_its_file_and_both_streams_keep_their_order(
     (tmp_path / "marker" / "batch").mkdir(parents=True)
     (tmp_path / "log").write_text("old")
 
-    assert (attempt("a", "s", "unshared"), capfd.readouterr().out) == ("old", "a2a1")
-    assert [attempt("b", "s"), attempt("c", "s"), attempt("d", "t")] == ["b2b1", "b2b1c2c1", "d2d1"]
+    assert attempt("a", "s", "unshared") == "old"
+    assert capfd.readouterr().out == "a2a1"
+    assert attempt("b", "s") == "b2b1"
+    assert attempt("c", "s") == "b2b1c2c1"
+    assert attempt("d", "t") == "d2d1"

@@ -94,4 +94,5 @@ def test_a_task_whose_output_is_lost_does_not_succeed(real: RealBench, make_laun
     task.go()
 
     exited = real.expect(ContainerExited, A)
-    assert (exited.exit_status, exited.text) == (None, f"some of its output is lost: {cause}")
+    assert exited.exit_status is None
+    assert exited.text == f"some of its output is lost: {cause}"

@@ -195,7 +195,9 @@ def test_running_container_is_adopted_when_its_launcher_was_killed(real: RealBen
     real.send(KillContainer(A, grace_ms=60_000))
     exited = real.expect(ContainerExited, A)
     told = orphans_end_is_told()
-    assert (exited.exit_status, exited.signal, exited.killed) == (None, signal.SIGTERM if told else None, True)
+    assert exited.exit_status is None
+    assert exited.signal == (signal.SIGTERM if told else None)
+    assert exited.killed is True
     assert exited.text == ("" if told else UNKNOWN)
 
 
@@ -252,11 +254,13 @@ def test_command_that_lost_the_rest_of_its_input_with_the_launcher_did_not_end_w
     real.send(launch)
     real.expect(ContainerStarted, A)
     real.send(WriteFile(A, launch.framework_id, STDIN, 0, b"half", end=whole))
-    assert (real.expect(FileData).size_bytes, whole) == (4, whole)
+    assert real.expect(FileData).size_bytes == 4
+    assert whole == whole
     kill_launcher(real)
     real.send(WriteFile(A, launch.framework_id, STDIN, 4, b"more"))
     answer = real.expect(FileData)
-    assert (answer.error, answer.closed) == (ENDED_WITH_LAUNCHER, False)
+    assert answer.error == ENDED_WITH_LAUNCHER
+    assert answer.closed is False
     (real.sandbox(A) / "go").touch()
 
     exited = real.expect(ContainerExited, A)
@@ -285,7 +289,9 @@ def test_container_that_ended_while_no_launcher_watched_is_told_as_that(real: Re
     os.kill(launcher, signal.SIGKILL)
 
     exited = real.expect(ContainerExited, A)
-    assert (exited.exit_status, exited.signal, exited.killed) == (None, None, False)
+    assert exited.exit_status is None
+    assert exited.signal is None
+    assert exited.killed is False
     assert exited.text == UNKNOWN
 
 
@@ -326,7 +332,8 @@ def test_exits_kept_by_a_killed_launcher_are_told_by_the_next(real: RealBench, m
     real.send(RecoverContainers((A, B)))
 
     recovered = real.expect(ContainersRecovered).containers
-    assert (recovered[0].container_id, recovered[0].exit_status) == (A, 1)
+    assert recovered[0].container_id == A
+    assert recovered[0].exit_status == 1
     assert real.launcher_pid() != launcher
 
 
@@ -351,7 +358,9 @@ def test_of_a_damaged_log_what_is_lost_is_told_and_nobody_is_left_running(
 
     assert "exits.log, byte" in real.expect(ReportCondition).text
     (lost,) = real.expect(ContainersRecovered).containers
-    assert (lost.running, lost.exit_status, lost.signal) == (False, None, None)
+    assert lost.running is False
+    assert lost.exit_status is None
+    assert lost.signal is None
     assert lost.text.startswith(
         "the launcher's record of it is damaged; whether it ran cannot be known: exits.log, byte"
     )
@@ -447,12 +456,10 @@ def test_task_gets_a_clean_process(real: RealBench, make_launch: Launch, monkeyp
     first, second = (sandbox / "stdout").read_text().splitlines()
     assert first == f"{sandbox} True ['0', '1', '2', '3'] True set() 18 /dev/null"
     told = dict(eval(second))  # noqa: S307 - what our own child printed
-    assert (told["MINE"], told["BOTH"], told["MESOS_SANDBOX"], told["MESOS_CONTAINER_ID"]) == (
-        "1",
-        "launch",
-        str(sandbox),
-        A,
-    )
+    assert told["MINE"] == "1"
+    assert told["BOTH"] == "launch"
+    assert told["MESOS_SANDBOX"] == str(sandbox)
+    assert told["MESOS_CONTAINER_ID"] == A
     assert set(told) - {"USER", "LOGNAME", "TMPDIR", *NO_MPI_BINDING} <= {
         "MINE",
         "BOTH",

@@ -90,7 +90,9 @@ def test_a_forked_worker_sees_what_an_executed_one_sees_and_nothing_of_an_earlie
 
     (was_executed, forked), (is_executed, executed) = workers.run(), workers.run("sh")
 
-    assert (was_executed, is_executed, workers.zygotes()) == (False, True, [zygote])
+    assert was_executed is False
+    assert is_executed is True
+    assert workers.zygotes() == [zygote]
     assert forked == executed
 
 

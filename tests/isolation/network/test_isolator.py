@@ -79,7 +79,8 @@ def test_containers_without_a_bridge_are_left_alone(host: PretendedNetwork) -> N
     assert not isolator.slow(wanted)
     assert isolator.prepare(wanted, "/sandbox").env == {}
     isolator.cleanup(A)
-    assert (host.left(), host.transactions) == ([], 0)
+    assert host.left() == []
+    assert host.transactions == 0
 
 
 def test_the_bridge_is_shared_and_removed_with_its_last_container(host: PretendedNetwork) -> None:
@@ -136,7 +137,8 @@ def test_a_restarted_agent_recreates_lost_networks(host: PretendedNetwork) -> No
     second.start(Log())
     assert second.recover((A, B)) == []
 
-    assert (host.left(), host.table) == (there, rules)
+    assert host.left() == there
+    assert host.table == rules
     joined = [line for line in host.lines if "master" in line]
     assert sorted(joined) == [f"link set dev ma0123abcd-{number} master ma0123abcd-br up" for number in (2, 3)]
 
@@ -282,7 +284,8 @@ def test_container_joins_its_network_and_sees_its_resolver(host: PretendedNetwor
     assert confine["joined"] == {"net": str(host.spaces / "ma0123abcd-2")}
     assert "net" not in confine["namespaces"]
     (mounted,) = confine["volumes"]
-    assert (mounted["target"], mounted["read_only"]) == ("/etc/resolv.conf", True)
+    assert mounted["target"] == "/etc/resolv.conf"
+    assert mounted["read_only"] is True
 
 
 def test_programs_are_told_by_their_input_and_their_words_are_kept(tmp_path: Path) -> None:
@@ -291,7 +294,9 @@ def test_programs_are_told_by_their_input_and_their_words_are_kept(tmp_path: Pat
     with pytest.raises(NetworkError, match="cannot start `no-such-program`"):
         run_program(["no-such-program"], "")
     bare = NetworkHost(lambda argv, told: Ran(0, "words"), tmp_path, path="/nowhere")
-    assert (bare.namespaces("ma"), bare.has_link("lo"), bare.has_link("ma0123abcd-br")) == ([], True, False)
+    assert bare.namespaces("ma") == []
+    assert bare.has_link("lo") is True
+    assert bare.has_link("ma0123abcd-br") is False
     with pytest.raises(NetworkError, match="install iproute2"):
         bare.make_bridge(NetworkPlan(KEY, "172.30.0.0/16"))
     lazy = NetworkHost(lambda argv, told: Ran(0, "[]"), tmp_path)
@@ -310,7 +315,8 @@ def test_a_group_shares_one_namespace_until_its_last_container_is_gone(host: Pre
     restarted.cleanup(A)
     assert first.exists()
     restarted.cleanup(B)
-    assert (first.exists(), other.exists()) == (False, True)
+    assert not first.exists()
+    assert other.exists()
 
 
 def test_bandwidth_is_limited_in_both_directions_or_the_launch_fails(host: PretendedNetwork) -> None:
@@ -400,7 +406,8 @@ def test_only_entries_of_ended_containers_and_former_owners_are_deleted(tmp_path
         f"--proto udp --orig-port-dst 31000 --reply-src {HOST}": Connection(REMOTE, HOST, HOST, 31_000),
     }
     host.entries = [*kept, *stale.values()]
-    assert (host.sweep(), host.sweep()) == ([], [])
+    assert host.sweep() == []
+    assert host.sweep() == []
     assert sorted(host.deleted) == sorted(stale)
 
 

@@ -36,7 +36,8 @@ def test_a_launch_without_a_network_has_one_without_ports_while_it_downloads(tmp
     isolator, launch = agent(host), replace(of_team(A, "ads", "31000-31000"), has_team_network=True, segment=3)
     for other in (replace(launch, has_team_network=False), replace(launch, team_name="")):
         with isolator.outlet(other) as outlet:
-            assert (outlet, host.left()) == (None, [])
+            assert outlet is None
+            assert host.left() == []
     with isolator.outlet(launch) as outlet:
         assert outlet == (host.namespace_path("ma0123abcd-2"), "172.30.0.1")
         assert "segment3" in host.table and "31000" not in host.table

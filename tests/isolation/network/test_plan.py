@@ -21,9 +21,12 @@ def endpoint(number: int, *ports: PortMapping, made_ns: int = 0) -> Endpoint:
 
 
 def test_names_fit_the_kernel() -> None:
-    assert [PLAN.bridge, PLAN.link(2), PLAN.link(65_534)] == ["ma0123abcd-br", "ma0123abcd-2", "ma0123abcd-fffe"]
+    assert PLAN.bridge == "ma0123abcd-br"
+    assert PLAN.link(2) == "ma0123abcd-2"
+    assert PLAN.link(65_534) == "ma0123abcd-fffe"
     assert len(PLAN.link(65_534)) == 15
-    assert [PLAN.address(1), endpoint(300).address] == ["172.30.0.1", "172.30.1.44"]
+    assert PLAN.address(1) == "172.30.0.1"
+    assert endpoint(300).address == "172.30.1.44"
 
 
 def test_links_are_made_in_their_order() -> None:

@@ -98,7 +98,8 @@ def test_deleted_rules_are_restored_as_soon_as_that_works(host: PretendedNetwork
     table, host.table, host.refuse["nft -f"] = host.table, "", "no memory"
     watch = PeriodicIsolator(isolator.restore_rules, "network_not_restored", 0.001)
     asyncio.run(asyncio.wait_for(run(), 60))
-    assert (host.table, log.events) == (table, ["network_not_restored", "network_restored"])
+    assert host.table == table
+    assert log.events == ["network_not_restored", "network_restored"]
 
 
 def test_a_launch_that_cannot_have_its_teams_network_fails(host: PretendedNetwork) -> None:

@@ -73,7 +73,8 @@ class Stream:
     def check(self) -> int:
         """All that is told is what was written. Returns the first byte after the gap, or 0 without a gap."""
         head = self.files.read(0, HEAD_BYTES)
-        assert (head.begin_bytes, head.data) == (0, self.written[:HEAD_BYTES])
+        assert head.begin_bytes == 0
+        assert head.data == self.written[:HEAD_BYTES]
         begin, data = self.read_from(len(head.data))
         assert data == self.written[begin:]
         return begin if begin > len(head.data) else 0
@@ -143,7 +144,8 @@ def test_the_end_is_read_across_files(stream: Stream) -> None:
     stream.files.rotate(FILE_BYTES, 3)
 
     span = stream.files.read(-2 * BLOCK_BYTES, 1)
-    assert (span.begin_bytes, span.data) == (FILE_BYTES + 8 - 2 * BLOCK_BYTES, b"0")
+    assert span.begin_bytes == FILE_BYTES + 8 - 2 * BLOCK_BYTES
+    assert span.data == b"0"
 
 
 def test_files_of_the_tasks_own_stay_as_they_are(stream: Stream) -> None:

@@ -273,7 +273,8 @@ def test_a_task_is_released_if_its_reader_cannot_make_room(
 ) -> None:
     bench.launch(output=ATTACHED)
     bench.write(MIB)
-    assert (published_capacity(bench), bench.kept()) == (None, MIB)
+    assert published_capacity(bench) is None
+    assert bench.kept() == MIB
 
     if cause == "kill":
         bench.tell(KillContainer(ContainerId("c"), 1_000))

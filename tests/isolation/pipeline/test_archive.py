@@ -170,7 +170,8 @@ def test_any_tar_keeps_links_times_and_modes(sandbox: Path, tmp_path: Path, comp
     assert (sandbox / "venv/python").readlink() == Path("/usr/bin/python3")
     for name, (_, mode) in modes.items():
         found = (sandbox / name).stat()
-        assert (stat.S_IMODE(found.st_mode), found.st_mtime) == (mode, 10**9)
+        assert stat.S_IMODE(found.st_mode) == mode
+        assert found.st_mtime == 10**9
 
 
 def test_a_zip_is_known_by_its_content_and_keeps_times(sandbox: Path, tmp_path: Path) -> None:

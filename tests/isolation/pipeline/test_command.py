@@ -81,8 +81,10 @@ def test_rlimits_are_passed_to_the_launcher() -> None:
     plain = program(Contribution(), core)
     confined = program(Contribution(confine={"root": "/r"}), core)
 
-    assert (plain.limits, plain.confine) == ({"core": (0, 0)}, {})
-    assert (confined.confine, confined.limits) == ({"root": "/r", "rlimits": {"core": (0, 0)}}, {})
+    assert plain.limits == {"core": (0, 0)}
+    assert plain.confine == {}
+    assert confined.confine == {"root": "/r", "rlimits": {"core": (0, 0)}}
+    assert confined.limits == {}
     assert program(Contribution()).sets_only({"argv", "env", "cwd"})
     with pytest.raises(IsolatorError, match="rlimits: there is no resource limit 'x'"):
         program(Contribution(), RLimit("x", 0, 0))

@@ -75,7 +75,8 @@ def test_an_exit_is_repeated_until_it_is_acknowledged(desk: Desk) -> None:
     assert desk.told() == [exited("b")]
     desk.waiting.clear()
     desk.go_off()
-    assert (desk.told(), desk.timers) == ([], [])
+    assert desk.told() == []
+    assert desk.timers == []
 
 
 def test_a_held_back_exit_is_neither_repeated_nor_forgotten(desk: Desk) -> None:
@@ -104,7 +105,8 @@ def test_nothing_is_told_again_when_it_is_closed(desk: Desk) -> None:
     desk.ends.close()
     desk.go_off()
 
-    assert (desk.told(), desk.timers) == ([], [])
+    assert desk.told() == []
+    assert desk.timers == []
 
 
 def test_failed_launch_has_the_same_answer_until_it_is_forgotten(desk: Desk) -> None:

@@ -97,7 +97,8 @@ def test_the_cache_shares_downloads_and_evicts_the_least_recently_used(server: S
 
     with ThreadPoolExecutor(3) as pool:
         assert {*pool.map(get, "aaa"), *map(get, "bacab")} == {b"12345"}
-    assert (server.paths, list(tmp_path.iterdir())) == (["/a", "/b", "/c", "/b"], [])
+    assert server.paths == ["/a", "/b", "/c", "/b"]
+    assert list(tmp_path.iterdir()) == []
     downloads.shrink(0)
 
 
@@ -140,7 +141,8 @@ def test_wrong_content_is_not_cached_and_a_query_is_not_shown(server: Server, tm
     with pytest.raises(FetchError, match="/a%20b': the file has unexpected content"):
         fetch([uri], str(tmp_path), NEVER, sources=sources)
     fetch([uri, uri], str(tmp_path), NEVER, sources=sources)
-    assert ((tmp_path / "a b").read_text(), len(server.paths)) == ("right", 2)
+    assert (tmp_path / "a b").read_text() == "right"
+    assert len(server.paths) == 2
     sources.downloads.shrink(0)
 
 
@@ -173,7 +175,8 @@ def test_failures(server: Server, response: bytes, text: str, is_temporary: bool
 def test_a_repeat_starts_from_an_empty_file_and_follows_redirects(server: Server, tmp_path: Path) -> None:
     server.responses[:0] = [b"200 OK\r\nContent-Length: 9\r\n\r\nabcdefg", b"302 X\r\nLocation: /b\r\n\r\n"]
     fetch([parse_uri(f"{server.url}/a")], str(tmp_path), NEVER)
-    assert ((tmp_path / "a").read_bytes(), server.paths) == (b"12345", ["/a", "/a", "/b"])
+    assert (tmp_path / "a").read_bytes() == b"12345"
+    assert server.paths == ["/a", "/a", "/b"]
 
 
 @pytest.mark.usefixtures("on_a_thread")
@@ -190,7 +193,8 @@ def test_a_server_that_is_away_is_asked_until_the_stall_timeout(server: Server, 
 def test_the_body_of_a_redirect_is_not_read(server: Server) -> None:
     server.responses[:0] = [b"302 X\r\nLocation: /b\r\nContent-Length: 9\r\n\r\nshort"]
     download_process.download(server.url, file := io.BytesIO(), 10, 120)
-    assert (file.getvalue(), server.paths) == (b"12345", ["/", "/b"])
+    assert file.getvalue() == b"12345"
+    assert server.paths == ["/", "/b"]
 
 
 @pytest.mark.usefixtures("server")
@@ -240,7 +244,8 @@ def test_principals_share_no_cached_file(server: Server, tmp_path: Path) -> None
     for principal in ("eve", "ann", "ann"):
         fetch([parse_uri(f"{server.url}/a#cache")], str(tmp_path), NEVER, sources=sources, principal=principal)
     sources.downloads.shrink(0)
-    assert ((tmp_path / "a").read_text(), len(server.paths)) == ("newer", 2)
+    assert (tmp_path / "a").read_text() == "newer"
+    assert len(server.paths) == 2
 
 
 def test_a_malformed_redirect_is_explained(server: Server) -> None:
@@ -256,8 +261,11 @@ def test_a_download_counts_for_its_sandbox_from_its_start_until_it_is_closed(
     monkeypatch.setattr(f"{Downloads.__module__}.verify", lambda *_: early_bytes.append(downloads.size_bytes(tmp_path)))
 
     with downloads.open(parse_uri(f"{server.url}/a"), tmp_path, 100, NEVER) as file:
-        assert (early_bytes, downloads.size_bytes(tmp_path), downloads.size_bytes(tmp_path / "other")) == ([5], 5, 0)
-    assert (file.closed, downloads.size_bytes(tmp_path)) == (True, 0)
+        assert early_bytes == [5]
+        assert downloads.size_bytes(tmp_path) == 5
+        assert downloads.size_bytes(tmp_path / "other") == 0
+    assert file.closed is True
+    assert downloads.size_bytes(tmp_path) == 0
 
 
 @pytest.mark.usefixtures("on_a_thread")
@@ -286,7 +294,8 @@ def test_a_teams_download_connects_as_the_tasks_user(
         [parse_uri(f"{server.url}/a")], str(tmp_path), NEVER, owner, sources=Sources(connects_as_user=connects_as_user)
     )
 
-    assert (origins, (tmp_path / "a").read_bytes()) == ([user_id], b"12345")
+    assert origins == [user_id]
+    assert (tmp_path / "a").read_bytes() == b"12345"
 
 
 def test_a_task_off_the_hosts_network_reaches_only_a_proxy_on_its_loopback(

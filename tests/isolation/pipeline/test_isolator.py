@@ -116,7 +116,8 @@ def test_an_isolators_refusal_undoes_the_others_in_reverse() -> None:
     with pytest.raises(IsolatorError) as caught:
         chain.prepare(launch(A, SLEEP), "/sandbox")
 
-    assert (caught.value.reason, caught.value.text) == ("full", "2 cannot prepare")
+    assert caught.value.reason == "full"
+    assert caught.value.text == "2 cannot prepare"
     assert diary == ["1 prepare", "2 prepare", f"2 cleanup {A}", f"1 cleanup {A}"]
 
 
@@ -213,7 +214,9 @@ def test_isolator_ends_what_went_past_a_limit_of_its_own(made: Made) -> None:
     bench.do(lambda: watch.limit(B, Limitation("disk", "of nobody")))
 
     exited = bench.expect(ContainerExited, A)
-    assert (exited.signal, exited.limitation, exited.text) == (9, "disk", "disk limit of 1 MiB exceeded")
+    assert exited.signal == 9
+    assert exited.limitation == "disk"
+    assert exited.text == "disk limit of 1 MiB exceeded"
 
 
 @pytest.mark.cluster

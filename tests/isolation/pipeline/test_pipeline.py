@@ -58,10 +58,8 @@ def test_uri_that_cannot_be_had_fails_the_launch(real: RealBench, make_launch: L
     real.send(make_launch(A, cat("x", uris=(Uri("/no/such/file"),))))
 
     failed = real.expect(ContainerFailed, A)
-    assert (failed.reason, failed.text) == (
-        "fetch",
-        "uri '/no/such/file': No such file or directory on the agent's host",
-    )
+    assert failed.reason == "fetch"
+    assert failed.text == "uri '/no/such/file': No such file or directory on the agent's host"
 
 
 def test_kill_while_files_are_fetched_means_that_it_never_runs(

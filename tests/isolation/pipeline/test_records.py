@@ -40,7 +40,8 @@ def test_what_is_written_last_is_read(records: ContainerRecords[Kept], tmp_path:
 def test_nothing_is_left_of_what_was_removed(records: ContainerRecords[Kept], tmp_path: Path) -> None:
     records.write(A, Kept("a", 1))
     beside = Path(records.write_beside(A, ".txt", "for its users"))
-    assert (beside.read_text(), beside.stat().st_mode & 0o777) == ("for its users", 0o644)
+    assert beside.read_text() == "for its users"
+    assert beside.stat().st_mode & 0o777 == 0o644
 
     records.remove(A)
     records.remove(A)

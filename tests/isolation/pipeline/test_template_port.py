@@ -29,7 +29,8 @@ def rendered(work_dir: Path, text: str, path: str = "conf/a") -> tuple[Templates
 
 def test_a_file_is_replaced_but_never_through_a_link(tmp_path: Path) -> None:
     done, sandbox = rendered(tmp_path, "{{ port.0 + 1 }} {{ service.db.host | tojson }} $host\n")
-    assert (done.error, (sandbox / "conf/a").read_text()) == ("", '81 "a" $host\n')
+    assert done.error == ""
+    assert (sandbox / "conf/a").read_text() == '81 "a" $host\n'
     (sandbox / "out").symlink_to(tmp_path)
     assert "is a link" in rendered(tmp_path, "x", "out/a")[0].error and not (tmp_path / "a").exists()
 

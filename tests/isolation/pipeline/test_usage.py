@@ -41,7 +41,8 @@ def test_a_daemon_without_a_sign_of_its_task_may_be_any_earlier_tasks(env: dict[
         assert daemon.stdout is not None and daemon.stdout.readline()
         (usage,) = measure({own_id("task"): main.pid}, 0)
 
-    assert (usage.processes, usage.orphans_cpu_time_ms >= 50) == (1, is_counted)
+    assert usage.processes == 1
+    assert (usage.orphans_cpu_time_ms >= 50) == is_counted
 
 
 def test_processes_whose_main_threads_have_ended_are_measured() -> None:

@@ -99,7 +99,8 @@ def test_a_task_sees_and_may_do_the_same_as_in_a_new_container(job: Job) -> None
 def test_each_task_of_a_container_has_its_own_umask(job: Job) -> None:
     runner = job.warm_up()
 
-    assert [job.run("umask", umask=0o027), job.run("umask")] == ["0027", "0022"]
+    assert job.run("umask", umask=0o027) == "0027"
+    assert job.run("umask") == "0022"
     assert job.parent(umask=0o027) == runner
 
 

@@ -36,8 +36,10 @@ def test_zero_is_a_value() -> None:
 def test_get_finds_by_name() -> None:
     read = Attributes.parse("os:ubuntu")
 
-    assert (Attribute("os", "ubuntu"), None) == (read.get("os"), read.get("rack"))
-    assert (bool(read), bool(Attributes())) == (True, False)
+    assert Attribute("os", "ubuntu") == read.get("os")
+    assert read.get("rack") is None
+    assert bool(read) is True
+    assert bool(Attributes()) is False
 
 
 def test_json_has_mesos_shape() -> None:

@@ -319,7 +319,8 @@ def test_agents_may_disagree_about_the_kind_of_a_name_and_still_be_summed() -> N
     both = number + names
 
     assert both == names + number == total([names, number])
-    assert (number, names) == (both - names + parse("y:1") - parse("y:1"), both - number)
+    assert number == both - names + parse("y:1") - parse("y:1")
+    assert names == both - number
     assert both.scalar("x") == 5_000
 
 
@@ -329,18 +330,21 @@ def test_agents_may_disagree_about_the_kind_of_a_name_and_still_be_summed() -> N
 def test_questions_about_a_bundle() -> None:
     bundle = parse("cpus:1;cpus(eng):0.5;disk:10;mem:0.1;ports(eng):[1-5];ports:[6-9]")
 
-    assert (
-        bundle.scalar("cpus"),
-        bundle.scalar("cpus", "*"),
-        bundle.scalar("cpus", "eng"),
-        bundle.scalar("gpus"),
-    ) == (1_500, 1_000, 500, 0)
+    assert bundle.scalar("cpus") == 1_500
+    assert bundle.scalar("cpus", "*") == 1_000
+    assert bundle.scalar("cpus", "eng") == 500
+    assert bundle.scalar("gpus") == 0
     assert bundle.scalars() == {"cpus": 1_500, "disk": 10_000, "mem": 100}
-    assert (bundle.millicpus(), bundle.mem_bytes(), bundle.disk_bytes()) == (1_500, MIB // 10, 10 * MIB)
+    assert bundle.millicpus() == 1_500
+    assert bundle.mem_bytes() == MIB // 10
+    assert bundle.disk_bytes() == 10 * MIB
     assert bundle.ranges("ports") == ((1, 9),)
-    assert (frozenset({"cpus", "disk", "mem", "ports"}), frozenset({"*", "eng"})) == (bundle.names(), bundle.roles())
-    assert (Resources().is_empty, bundle.is_empty) == (True, False)
-    assert (bool(Resources()), bool(bundle)) == (False, True)
+    assert frozenset({"cpus", "disk", "mem", "ports"}) == bundle.names()
+    assert frozenset({"*", "eng"}) == bundle.roles()
+    assert Resources().is_empty is True
+    assert bundle.is_empty is False
+    assert bool(Resources()) is False
+    assert bool(bundle) is True
 
 
 def test_division_by_role_follows_the_tree() -> None:

@@ -21,11 +21,14 @@ def test_the_remainder_takes_as_many_tasks_as_fit(usual: str, count: int) -> Non
         assert remainder.try_subtract(wanted)
         expected -= wanted
         assert remainder.left() == expected
-    assert (remainder.try_subtract(wanted), expected.contains(wanted), remainder.left()) == (False, False, expected)
+    assert remainder.try_subtract(wanted) is False
+    assert expected.contains(wanted) is False
+    assert remainder.left() == expected
 
 
 @pytest.mark.parametrize(("usual", "wanted"), [("cpus:1", "cpus:2"), ("ports:[1-1]", "ports:[1-1]"), ("", "")])
 def test_it_leaves_other_bundles_and_ranges_to_the_caller(usual: str, wanted: str) -> None:
     remainder = Remainder(OFFERED, Resources.parse(usual))
 
-    assert (remainder.try_subtract(Resources.parse(wanted)), remainder.left()) == (False, OFFERED)
+    assert remainder.try_subtract(Resources.parse(wanted)) is False
+    assert remainder.left() == OFFERED

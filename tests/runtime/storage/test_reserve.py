@@ -50,7 +50,8 @@ def test_a_small_file_is_written_whole_or_not_at_all(tmp_path: Path, monkeypatch
 
     monkeypatch.setattr(Path, "write_text", write_text)
     kept.write(path, "5052")
-    assert (path.read_text(), kept.pieces) == ("5052", PIECES - 1)
+    assert path.read_text() == "5052"
+    assert kept.pieces == PIECES - 1
 
     room[:] = [0]
     with pytest.raises(DiskFull, match=r"port: the disk is full; free some space"):

@@ -87,7 +87,10 @@ def test_tasks_batches_and_usage_survive_crashes_and_the_loss_of_every_disk_in_t
         sim.run(8)
 
     (usage,), (batch,), tasks = ask(sim, "usage"), ask(sim, "frameworks"), ask(sim, "tasks")
-    assert (usage["tasks"], batch["finished"], batch["kind"], len(tasks)) == (24, 24, "batch", 24)
+    assert usage["tasks"] == 24
+    assert batch["finished"] == 24
+    assert batch["kind"] == "batch"
+    assert len(tasks) == 24
     assert 48 <= usage["cpu_hours"] * 3_600 == pytest.approx(batch["cpu_hours"] * 3_600, abs=0.05)
     assert 0 < batch["submitted_us"] == tasks[0]["submitted_us"] < tasks[0]["offered_us"] < batch["ended_us"]
 
@@ -139,7 +142,9 @@ def test_a_long_task_is_charged_while_it_runs_and_is_lost_with_its_agent() -> No
     submit(sim, 1, 10_000)
     sim.run(130)
     (usage,), (task,) = ask(sim, "usage"), ask(sim, "tasks")
-    assert (usage["tasks"], round(usage["cpu_hours"] * 3_600), task["state"]) == (0, 120, "RUNNING")
+    assert usage["tasks"] == 0
+    assert round(usage["cpu_hours"] * 3_600) == 120
+    assert task["state"] == "RUNNING"
     assert ask(sim, "frameworks")[0]["cpu_hours"] * 3_600 == pytest.approx(130, abs=2)
 
     sim.agents[0].crash(machine=True)
@@ -149,7 +154,9 @@ def test_a_long_task_is_charged_while_it_runs_and_is_lost_with_its_agent() -> No
     sim.agents[0].start()
     sim.run(10)
     (usage,) = ask(sim, "usage")
-    assert (usage["tasks"], round(usage["cpu_hours"] * 3_600)) == (1, 120)  # the downtime is not charged
+    # the downtime is not charged
+    assert usage["tasks"] == 1
+    assert round(usage["cpu_hours"] * 3_600) == 120
 
 
 def test_without_a_majority_queries_are_refused_and_usage_outlasts_dropped_rows(monkeypatch: Any) -> None:
@@ -164,7 +171,8 @@ def test_without_a_majority_queries_are_refused_and_usage_outlasts_dropped_rows(
             patch.setattr(port, "_on_pull", lambda *_: None)
         sim.until(lambda: mine.ended)
         sim.run(11)
-        assert (ask(sim, "usage").reason, sim.agents[0].accountant.dropped) == ("unavailable", 8)
+        assert ask(sim, "usage").reason == "unavailable"
+        assert sim.agents[0].accountant.dropped == 8
 
     sim.settle()
     assert ask(sim, "usage")[0]["tasks"] == 12
@@ -183,7 +191,8 @@ def test_a_principal_sees_its_own_rows_and_those_of_its_roles() -> None:
     for table in ("tasks", "frameworks", "usage"):
         seen = {(row["principal"], row["role"]) for row in ask(sim, table, principal="ann")}
         assert seen == {("ann", "*"), ("bob", "a/x")}
-        assert (len(ask(sim, table, principal="ops")), ask(sim, table, principal="eve")) == (4, [])
+        assert len(ask(sim, table, principal="ops")) == 4
+        assert ask(sim, table, principal="eve") == []
 
 
 def test_a_follower_that_cannot_write_is_a_condition_until_it_has_caught_up(monkeypatch: Any) -> None:
@@ -201,7 +210,8 @@ def test_a_follower_that_cannot_write_is_a_condition_until_it_has_caught_up(monk
         assert [one.kind for one in sim.leader.led.operators.conditions.all] == [f"history of {follower.member}"]
 
     sim.run(3)
-    assert (sim.leader.led.operators.conditions.all, len(follower.read_history("SELECT * FROM tasks"))) == ((), 2)
+    assert sim.leader.led.operators.conditions.all == ()
+    assert len(follower.read_history("SELECT * FROM tasks")) == 2
 
 
 @pytest.mark.slow

@@ -40,11 +40,13 @@ def idle_resources_are_lent_and_taken_back(seconds: int = BUSY) -> None:
     set_quotas(sim, quota("web", "cpus:4"), quota("batch", limits="cpus:0.001"))
     scavenger, plain = submit(sim, 4, 60, "batch", revocable=True), submit(sim, 1, 1, "other")
     sim.run(3)
-    assert (running(scavenger), running(plain)) == (3, 0)
+    assert running(scavenger) == 3
+    assert running(plain) == 0
     needy = submit(sim, 2, seconds, "web")
     sim.until(lambda: running(needy) > 0, 0.1)
     sim.run(20)
-    assert (running(scavenger), preempted(scavenger)) == ((1, 2) if seconds == BUSY else (3, 0))
+    assert running(scavenger) == (1 if seconds == BUSY else 3)
+    assert preempted(scavenger) == (2 if seconds == BUSY else 0)
     assert outcome(sim, scavenger, 400) == "finished"
 
 

@@ -39,7 +39,8 @@ def test_nothing_is_killed_for_a_second_task_that_the_first_keeps_away(kind: str
     sim.play([urgent, batch(5, "low", 1_000)])
     sim.run(60)
 
-    assert (len(sim.ledger()), victims(sim)) == (2, [])
+    assert len(sim.ledger()) == 2
+    assert victims(sim) == []
 
 
 def test_the_holder_of_a_port_is_the_victim_although_cpus_are_free() -> None:

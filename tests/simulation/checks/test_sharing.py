@@ -51,7 +51,8 @@ def a_guarantee_is_kept_free() -> None:
     sim.run(1)
     flood = submit(sim, 20, 1_000, "flood")
     sim.run(5)
-    assert (running(small), running(flood)) == (1, 5)
+    assert running(small) == 1
+    assert running(flood) == 5
     assert outcome(sim, submit(sim, 2, 0.1, "web"), 0.5) == "finished"
     assert preempted(flood) == 0
 
@@ -62,7 +63,10 @@ def a_guarantee_preempts_only_what_it_needs_and_never_another_guarantee() -> Non
     web = submit(sim, 8, 20, "web")
     sim.until(lambda: running(web) == 3, 1)
     sim.run(15)
-    assert (running(web), running(flood), preempted(flood), preempted(web)) == (3, 5, 3, 0)
+    assert running(web) == 3
+    assert running(flood) == 5
+    assert preempted(flood) == 3
+    assert preempted(web) == 0
     assert "CONTAINER_PREEMPTED" in next(status.message for status in flood.statuses if status.is_preempted)
     assert outcome(sim, flood, 400) == "finished"  # it has no retries
 
@@ -76,7 +80,8 @@ def an_offer_does_not_put_a_task_above_its_guarantee() -> None:
     sim.until(lambda: any(one.offer.hostname == "host1" for one in sim.leader.offers.all()))
     lab = submit(sim, 1, 999, "lab", constraints=["hostname==host0"])
     sim.run(1)
-    assert (running(lab), preempted(ads)) == (0, 0)
+    assert running(lab) == 0
+    assert preempted(ads) == 0
 
 
 class Silent(Framework):
@@ -92,7 +97,8 @@ def a_priority_counts_only_in_its_team() -> None:
     sim, flood = full("*", by="ann")
     stranger = submit(sim, 1, 1, priority=1_000, by="bob")
     sim.run(5)
-    assert (running(stranger), preempted(flood)) == (0, 0)
+    assert running(stranger) == 0
+    assert preempted(flood) == 0
     urgent = submit(sim, 1, 2, priority=1, by="ann", cpus=3)
     assert outcome(sim, urgent, 3) == "finished"
     assert preempted(flood) == 3
@@ -110,7 +116,8 @@ def test_a_victim_has_its_grace_period_up_to_the_limit_and_its_place_is_kept() -
     started_s, web = sim.now_s, submit(sim, 1, 1, "web", cpus=4)
     sim.until(lambda: running(web) == 1, 9)
     assert sim.now_s - started_s > 8
-    assert (preempted(quick), preempted(slow)) == (2, 2)
+    assert preempted(quick) == 2
+    assert preempted(slow) == 2
 
 
 @pytest.mark.parametrize("claimant_s", [1, 999])
@@ -136,10 +143,12 @@ def test_a_service_preempts_for_its_copies_only_where_they_may_run_and_is_preemp
         lambda: Service(service_spec(spec | {"constraints": ["hostname==host1"]})), principal="ann"
     )
     sim.run(5)
-    assert (running(service), preempted(flood)) == (2, 2)
+    assert running(service) == 2
+    assert preempted(flood) == 2
     assert outcome(sim, submit(sim, 2, 1, priority=9, by="ann", cpus=4), 3) == "finished"
     sim.run(1)
-    assert (running(service), preempted(service)) == (2, 2)
+    assert running(service) == 2
+    assert preempted(service) == 2
 
 
 def test_the_lowest_priority_goes_first_and_a_siblings_guarantee_counts_under_a_limit() -> None:
@@ -162,7 +171,8 @@ def test_a_task_is_preempted_with_its_sidecar() -> None:
     pod = submit(sim, 1, 10, by="ann", sidecar=[sidecar])
     sim.until(lambda: running(pod) == 2)
     assert outcome(sim, submit(sim, 1, 1, priority=1, by="ann", cpus=4), 2) == "finished"
-    assert (outcome(sim, pod, 20), preempted(pod)) == ("finished", 1)
+    assert outcome(sim, pod, 20) == "finished"
+    assert preempted(pod) == 1
 
 
 class Squatter(Framework):
@@ -281,7 +291,8 @@ def one_invalid_task_refuses_the_gang() -> None:
     sim = cluster(agents=2)
     pair = sim.add_framework(lambda: Pair(9))
     sim.run(2)
-    assert [pair.states("t0"), pair.states("t1")] == [[TaskState.ERROR]] * 2
+    assert pair.states("t0") == [TaskState.ERROR]
+    assert pair.states("t1") == [TaskState.ERROR]
     assert not sim.in_use() and not len(sim.leader.offers)
 
 
@@ -394,7 +405,9 @@ def test_a_planned_start_and_the_tasks_of_its_role_stay_within_its_limit_togethe
     assert running(busy) == 3
     other = submit(sim, 9, 9_999, "limited")
     sim.run(5)
-    assert (running(other), running(busy)) == (0, 3)  # the planned job needs all of the limit
+    # the planned job needs all of the limit
+    assert running(other) == 0
+    assert running(busy) == 3
 
 
 @pytest.mark.slow

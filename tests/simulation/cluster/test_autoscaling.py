@@ -56,7 +56,9 @@ def rise_and_fall() -> None:
     fail_over(sim)
     assert tasks_after(sim, 0, 15) == 1 + 5
     shown = scale_of(sim)
-    assert (shown["value"], shown["decision"]["before"], shown["decision"]["value"]) == (0, 3, 900)
+    assert shown["value"] == 0
+    assert shown["decision"]["before"] == 3
+    assert shown["decision"]["value"] == 900
     assert tasks_after(sim, 0, 30) == 1
 
 

@@ -40,7 +40,8 @@ def test_a_batch_ends_well_although_an_agent_is_lost(how: str) -> None:
         victim.host.retired = True
 
     sim.until(lambda: mine.ended, 1_500)
-    assert (mine.failure, mine.framework.state.outcome) == (None, "finished")
+    assert mine.failure is None
+    assert mine.framework.state.outcome == "finished"
     sim.check()
 
 
@@ -192,7 +193,8 @@ def test_a_service_obeys_its_operator_and_ends_when_removed() -> None:
     framework_id = mine.framework.framework_id
 
     answer = instruct(sim, framework_id, do="scale", instances=2)
-    assert (answer.ok, json.loads(answer.data)["instances"]) == (True, 2)
+    assert answer.ok is True
+    assert json.loads(answer.data)["instances"] == 2
     sim.until(lambda: sum(copies(sim)) == 2, 60)
     assert not instruct(sim, framework_id, do="dance").ok
     assert instruct(sim, framework_id, do="remove").ok

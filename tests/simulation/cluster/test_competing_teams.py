@@ -67,7 +67,8 @@ def test_a_priority_does_not_take_what_is_kept_for_another_team() -> None:
     large = submit(sim, 1, 0.1, "ads", by="ann", cpus=4)
     sim.until(lambda: planned_roles(sim) == ["ads"], 15)
     submit(sim, 1, 999, "lab", 5, "eve", cpus=4)
-    assert (outcome(sim, large, 20), preempted(low)) == ("finished", 0)
+    assert outcome(sim, large, 20) == "finished"
+    assert preempted(low) == 0
 
 
 @pytest.mark.parametrize("constraint", ["hostname:UNIQUE", "hostname:MAX_PER:1"])

@@ -70,7 +70,8 @@ def test_variables_reach_the_command_its_steps_and_its_sidecars() -> None:
     own, db = (rows(scene.sim, name)[1]["ports"][0]["number"] for name in ("web", "db"))
     for task_id in ("web.0.1", "web.0.1:i", "web.0.1:s"):
         got = scene.launches[task_id].command.env
-        assert (got["A"], got["DB"]) == (f"{own} {own} 0 {{{{ copy }}}} {{print}} $host", str(db))
+        assert got["A"] == f"{own} {own} 0 {{{{ copy }}}} {{print}} $host"
+        assert got["DB"] == str(db)
 
 
 @pytest.mark.slow

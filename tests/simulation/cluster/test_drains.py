@@ -49,7 +49,8 @@ def test_a_service_keeps_all_copies_through_a_drain_and_crashes(seed: int) -> No
         victim.start()
 
     assert fewest(sim, 30) == 6
-    assert (load(sim)[0], sum(load(sim))) == (0, 6)
+    assert load(sim)[0] == 0
+    assert sum(load(sim)) == 6
     assert rows(sim, "agents", hostname="host0")[0]["mode"] == "drained"
     sim.check()
 
@@ -72,7 +73,8 @@ def test_without_room_a_drain_stops_at_the_minimum(fields: Any, how: Any, left: 
     assert fewest(sim, 30) == left
 
     sim.add_agent()
-    assert (fewest(sim, 60), load(sim)) == (left, [0, 4, 4])
+    assert fewest(sim, 60) == left
+    assert load(sim) == [0, 4, 4]
     sim.check()
 
 
@@ -108,7 +110,9 @@ def test_a_cancelled_drain_leaves_the_copies_in_place() -> None:
     service.crash()
     service.start()
 
-    assert (fewest(sim, 20), sim.agents[0].survivors.launches, service.framework.state.moving) == (4, 4, {})
+    assert fewest(sim, 20) == 4
+    assert sim.agents[0].survivors.launches == 4
+    assert service.framework.state.moving == {}
 
 
 @pytest.mark.parametrize(("deadline_ms", "launches"), [(0, 12), (30_000, 8)])
@@ -142,7 +146,8 @@ def test_the_journal_and_the_drain_survive_a_failover() -> None:
 
     new = rows(sim, "events", before[-1]["position"])
     assert [row["kind"] for row in new] == ["leader-elected", "framework-subscribed"]
-    assert (rows(sim, "events"), load(sim)) == (before + new, [0])
+    assert rows(sim, "events") == before + new
+    assert load(sim) == [0]
     uncordon(sim)
     sim.until(lambda: load(sim) == [1])
 

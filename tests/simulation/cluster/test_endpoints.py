@@ -48,7 +48,8 @@ def test_a_copy_runs_for_the_delay_after_it_has_left_the_list(restart: bool) -> 
         agent.crash()
         agent.start()
     sim.run(18)
-    assert (listed(sim), running(sim)) == (BOTH[1:], 2)
+    assert listed(sim) == BOTH[1:]
+    assert running(sim) == 2
     sim.until(lambda: listed(sim) == ["web.0.2", "web.1.1"], 10)
 
 
@@ -56,7 +57,8 @@ def test_sidecars_are_not_listed_and_outlast_the_delay() -> None:
     sim = serving(sidecar=[{"name": "proxy", "command": WEB["command"]}])
     kill_first(sim)
     sim.run(2)
-    assert (listed(sim), running(sim)) == (BOTH[1:], 4)
+    assert listed(sim) == BOTH[1:]
+    assert running(sim) == 4
 
 
 def test_a_copy_is_listed_only_after_its_readiness_check_has_passed() -> None:
@@ -186,7 +188,10 @@ def test_single_copies_and_unready_peers_have_names() -> None:
     sim.add_framework(lambda: Service(service_spec(WEB | check | {"name": "db"})))
     sim.until(lambda: running(sim) == 6)
 
-    assert (listed(sim, "db"), listed(sim, "1.db"), listed(sim, "2.db")) == ([], ["db.1.1"], [])
+    assert listed(sim, "db") == []
+    assert listed(sim, "1.db") == ["db.1.1"]
+    assert listed(sim, "2.db") == []
     assert listed(sim, "all.db") == ["db.0.1", "db.1.1"]
     kill_first(sim)
-    assert (listed(sim, "0.web"), listed(sim, "all.web")) == ([], BOTH[1:])
+    assert listed(sim, "0.web") == []
+    assert listed(sim, "all.web") == BOTH[1:]

@@ -140,7 +140,8 @@ def test_a_gateway_that_was_cut_off_does_not_displace_the_later_subscription() -
     client.sim.world.heal("gateway", "master")
     client.wait(40)
 
-    assert (old.is_open, client.stream.is_open) == (False, True)
+    assert old.is_open is False
+    assert client.stream.is_open is True
 
 
 def test_calls_are_refused_only_while_the_leader_is_behind(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -153,7 +154,9 @@ def test_calls_are_refused_only_while_the_leader_is_behind(monkeypatch: pytest.M
     other = client.gateway.call(SUBSCRIBE, "bob")
     client.wait(1)
 
-    assert (flood[0].status, flood[-1].status, other.status) == (202, 503, 200)
+    assert flood[0].status == 202
+    assert flood[-1].status == 503
+    assert other.status == 200
     assert client.call("REVIVE").seen[0]["status"] == 202
 
 
@@ -204,7 +207,10 @@ def test_the_calls_that_subscriptions_keep_are_limited_together(monkeypatch: pyt
         info = client.info | {"webui_url": "x" * size} | more
         return int(client.call("UPDATE_FRAMEWORK", framework_info=info).seen[0]["status"])
 
-    assert [update(9_000), update(9_000), update(15_000), update(1, capabilities=[{}] * 200)] == [200, 200, 503, 503]
+    assert update(9_000) == 200
+    assert update(9_000) == 200
+    assert update(15_000) == 503
+    assert update(1, capabilities=[{}] * 200) == 503
     assert client.disconnect().subscribe(webui_url="x" * 20_000, id=None).seen[0]["status"] == 200
 
 

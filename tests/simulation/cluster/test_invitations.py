@@ -139,7 +139,9 @@ def test_a_spent_or_strange_token_gets_its_reason_and_writes_nothing() -> None:
 def test_an_invalid_or_taken_key_does_not_spend_an_invitation(public: str) -> None:
     sim = invited()
 
-    assert [join(sim, public).reason, join(sim, "").ok, join(sim, key(1)).ok] == ["invalid", True, True]
+    assert join(sim, public).reason == "invalid"
+    assert join(sim, "").ok is True
+    assert join(sim, key(1)).ok is True
     assert "used already" in join(sim, key(2)).text
 
 
@@ -162,7 +164,8 @@ def test_revoking_a_user_takes_her_invitations_too_and_a_late_copy_of_her_join_b
 
     assert revoke(sim, "ann").ok
     assert not sim.masters[0].replica.machine.state.principals and not sim.leader.cluster.keys.for_agents.clients
-    assert [join(sim, key(2)).reason, revoke(sim, "ann").reason] == ["invalid", "invalid"]
+    assert join(sim, key(2)).reason == "invalid"
+    assert revoke(sim, "ann").reason == "invalid"
 
 
 def test_a_revoked_operator_cannot_come_back_by_an_invitation_that_she_made() -> None:

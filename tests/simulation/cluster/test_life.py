@@ -77,7 +77,9 @@ def test_the_life_of_a_task() -> None:
     assert len(sim.agents[0].running()) == 1
     sim.until(lambda: mine.states("t") == [RUNNING, FINISHED], 10)
     last = mine.statuses[-1]
-    assert (last.exit_status, last.signal, last.reason) == (0, None, Reason.NONE)
+    assert last.exit_status == 0
+    assert last.signal is None
+    assert last.reason == Reason.NONE
     assert 5 <= sim.now_s < 5.1
 
     sim.settle(10)
@@ -86,7 +88,8 @@ def test_the_life_of_a_task() -> None:
     kept = sim.agents[0].host.disk.load("agent").values()
     assert [type(record) for record in kept] == [AgentIdentityRecord, AgentFrameworkRecord, StreamRecord]
     (record,) = framework_records(sim)
-    assert (record.removed, record.deadline_us) == (False, 0)
+    assert record.removed is False
+    assert record.deadline_us == 0
     (entry,) = sim.leader.cluster.frameworks[mine.framework.framework_id].completed
     assert [state for _, state, _, _ in entry.history] == ["STAGING", "RUNNING", "FINISHED"]
 
@@ -105,7 +108,8 @@ def test_how_a_task_ends(argv: list[str], states: list[TaskState], exit_status: 
 
     sim.until(lambda: mine.states("t") == states, 10)
 
-    assert (mine.statuses[-1].exit_status, mine.statuses[-1].reason) == (exit_status, reason)
+    assert mine.statuses[-1].exit_status == exit_status
+    assert mine.statuses[-1].reason == reason
     sim.settle(30)
 
 
@@ -217,7 +221,8 @@ def test_an_exit_while_the_agent_was_away_is_told_as_it_was(status: int | None, 
     sim.agents[0].start()
 
     sim.until(lambda: len(mine.states("t")) == 2, 20)
-    assert (mine.statuses[-1].exit_status, mine.statuses[-1].signal) == (status, signal)
+    assert mine.statuses[-1].exit_status == status
+    assert mine.statuses[-1].signal == signal
     assert mine.states("t")[-1] is (FINISHED if status == 0 else FAILED)
     sim.settle(10)
 
@@ -249,7 +254,8 @@ def test_a_master_that_is_killed_and_started_again_has_its_cluster() -> None:
     sim.until(lambda: sim.leader.leading and sum(a.connected for a in sim.leader.cluster.agents.values()) == 2, 30)
 
     assert sim.leader is not before
-    assert (sim.leader.led.facts.cluster_id, sorted(sim.leader.cluster.agents)) == (before.led.facts.cluster_id, agents)
+    assert sim.leader.led.facts.cluster_id == before.led.facts.cluster_id
+    assert sorted(sim.leader.cluster.agents) == agents
     assert sim.leader.term > before.term
     sim.until(lambda: mine.framework.connected, 30)
     assert str(sim.in_use()) == str(ONE_CPU)
@@ -407,7 +413,8 @@ def test_an_accept_that_crosses_the_loss_of_its_agent_is_told_why() -> None:
     posted(mine, lambda f: f.accept(offer, [sleep(1)]))
     sim.until(lambda: bool(mine.statuses), 30)
 
-    assert (mine.statuses[0].state, mine.statuses[0].reason) == (TaskState.DROPPED, Reason.AGENT_DISCONNECTED)
+    assert mine.statuses[0].state == TaskState.DROPPED
+    assert mine.statuses[0].reason == Reason.AGENT_DISCONNECTED
 
 
 @pytest.mark.slow
@@ -420,7 +427,8 @@ def test_two_frameworks_race_for_what_one_gives_back() -> None:
 
     sim.until(lambda: one.ended and other.ended, 300)
 
-    assert (one.failure, other.failure) == (None, None)
+    assert one.failure is None
+    assert other.failure is None
     assert lazy.framework.rescinded
     sim.check()
 
@@ -446,7 +454,9 @@ def test_a_task_of_a_custom_executor_lives_through_the_restart_of_its_agent(busy
 
     sim.until(lambda: mine.states("t") == [RUNNING, FINISHED], 20)
     assert mine.statuses[-1].data == b"result"
-    assert (executor.incarnation, executor.up, len(sim.launched)) == (1, True, 1)
+    assert executor.incarnation == 1
+    assert executor.up is True
+    assert len(sim.launched) == 1
     sim.check()
 
 

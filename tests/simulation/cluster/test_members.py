@@ -62,7 +62,8 @@ def running(sim: SimCluster) -> list[tuple[str, str]]:
 )
 def test_the_default_replaces_only_a_role_that_would_be_refused(roles: str, usual: str, with_volume: str) -> None:
     access = Access(AccessTable(enforced=True, rules=(rule("ann", roles=roles),)))
-    assert (access.default_role("ann"), access.default_role("ann", "db")) == (usual, with_volume)
+    assert access.default_role("ann") == usual
+    assert access.default_role("ann", "db") == with_volume
 
     for capabilities, role in (((), usual), (("MULTI_ROLE",), "*")):
         assert access.owned_by(Principal("ann"), FrameworkInfo("mesos", capabilities=capabilities)).roles == (role,)

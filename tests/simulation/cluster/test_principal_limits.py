@@ -85,7 +85,8 @@ def test_a_key_exceeds_its_memory_by_one_item_at_most_and_another_has_its_own(na
 def test_the_counts_of_a_key_are_finite_by_default() -> None:
     limits = PrincipalLimits((sim := cluster(agents=0)).leader.cluster, sim.leader.offers)
 
-    assert (limits.task_room(Principal("eve")), limits.task_room(Principal("cluster"))) == (200_000, NO_LIMIT)
+    assert limits.task_room(Principal("eve")) == 200_000
+    assert limits.task_room(Principal("cluster")) == NO_LIMIT
 
 
 def test_why_names_the_limit_that_withholds_offers() -> None:
@@ -151,7 +152,9 @@ def test_the_keys_of_a_team_share_the_limits_of_the_registry(limit: dict[str, in
         info = FrameworkInfo("f", roles=(Role(role),), labels={"x": "y" * 2_000}, failover_timeout_ms=60_000)
         return isinstance(ask(sim, key, Subscribe(info, operation_id=OperationId(key))), Subscribed)
 
-    assert [subscribes("eve", "lab"), subscribes("mallory", "lab"), subscribes("ann", "ads")] == [True, False, True]
+    assert subscribes("eve", "lab") is True
+    assert subscribes("mallory", "lab") is False
+    assert subscribes("ann", "ads") is True
 
 
 @pytest.mark.parametrize("reason", ["a-new-reason", "quota"])

@@ -75,7 +75,8 @@ def relaunch_while_the_end_is_repeated() -> SimCluster:
 def test_a_repeated_end_does_not_free_the_resources_of_the_next_launch() -> None:
     sim = relaunch_while_the_end_is_repeated()
 
-    assert (len(sim.agents[0].running()), sim.in_use()) == (1, LARGE)
+    assert len(sim.agents[0].running()) == 1
+    assert sim.in_use() == LARGE
 
 
 def test_without_task_numbers_resources_are_used_twice(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -98,7 +98,9 @@ def test_a_copy_that_is_cut_off_is_replaced_only_when_it_is_known_to_have_ended(
         sim.run(5)
     sim.world.heal()
     sim.run(60)
-    assert (sum(load(sim)), service.framework.state.ready, containers(sim) == before) == (1, 1, ending == "back")
+    assert sum(load(sim)) == 1
+    assert service.framework.state.ready == 1
+    assert (containers(sim) == before) == (ending == "back")
 
 
 def unrest(seed: int) -> None:

@@ -67,7 +67,8 @@ def test_an_update_ends_well_or_is_undone_although_leaders_change(is_good: bool,
             break
 
     shown = instruct(sim, job)
-    assert (shown["ready"], [copy["version"] for copy in shown["copies"]]) == (5, [int(is_good)] * 5)
+    assert shown["ready"] == 5
+    assert [copy["version"] for copy in shown["copies"]] == [int(is_good)] * 5
     assert bool(shown["update"]["failure"]) != is_good
     sim.check()
 
@@ -91,7 +92,9 @@ def test_a_file_without_instances_keeps_the_number_and_a_plan_changes_nothing() 
     instruct(sim, job, "scale", instances=2)
 
     plan = instruct(sim, job, "plan", spec=changed)
-    assert ([key for key, _, _ in plan["changes"]], len(plan["replaces"]), plan["stops"]) == (["mem"], 2, [])
+    assert [key for key, _, _ in plan["changes"]] == ["mem"]
+    assert len(plan["replaces"]) == 2
+    assert plan["stops"] == []
     assert len(instruct(sim, job, "history")["versions"]) == 1
     assert instruct(sim, job, "apply", spec=changed)["instances"] == 2
     assert instruct(sim, job, "apply", spec=web(mem=65))["instances"] == 5
@@ -136,4 +139,5 @@ def test_a_copy_that_stops_first_moves_as_soon_as_there_is_room() -> None:
 
     sim.add_agent()
 
-    assert (fewest(sim, 30), load(sim)) == (1, [0, 2])
+    assert fewest(sim, 30) == 1
+    assert load(sim) == [0, 2]

@@ -257,5 +257,7 @@ def test_a_framework_gets_and_preempts_nothing_in_a_role_that_its_owner_has_lost
     team = submit(sim, 1, 999, "lab", by="mallory", cpus=3)
     sim.run(2)
 
-    assert (running(team), preempted(team), list(old.statuses)) == (1, 0, [])
+    assert running(team) == 1
+    assert preempted(team) == 0
+    assert list(old.statuses) == []
     assert "may not use the role 'lab'" in why(sim, "cluster", "eve")[0]["text"]

@@ -279,7 +279,8 @@ def test_a_team_is_not_told_of_other_roles_weights() -> None:
 def test_secrets_reach_the_roles_below_and_outlive_the_key_that_encrypted_them() -> None:
     sim = teams()
     assert ask(sim, "wendy", PutSecret(ID, Role("ads"), SecretValue("token", b"x"))).reason == "unauthorized"
-    assert (rows(sim, "wendy", "secrets"), rows(sim, "alice", "secrets")[0]["principal"]) == ([], "bob")
+    assert rows(sim, "wendy", "secrets") == []
+    assert rows(sim, "alice", "secrets")[0]["principal"] == "bob"
 
     sim.cluster_keys.insert(0, b"the next key")
     assert rows(sim, "alice", "secrets")[0]["key"] == "previous"
@@ -293,7 +294,8 @@ def test_secrets_reach_the_roles_below_and_outlive_the_key_that_encrypted_them()
     task = task_of(sim, "ads/late")
     containers = [agent.survivors.containers.get(task.container_id) for agent in sim.agents]
     (launch,) = (one.launch for one in containers if one is not None)
-    assert (launch.secrets, launch.private) == ((TOKEN,), True)
+    assert launch.secrets == (TOKEN,)
+    assert launch.private is True
     assert [ask(sim, "alice", RemoveSecret(OperationId(name), Role("ads"), "token")) for name in "ab"][
         1
     ].reason == "invalid"
@@ -426,7 +428,9 @@ def test_a_team_pays_for_no_row_of_another(what: str) -> None:
     with patch.object(Viewer, "visible", autospec=True, side_effect=Viewer.visible) as visible:
         result = ask(sim, "wendy", Query(ID, what, limit=1))
 
-    assert (len(result.rows), visible.call_count, result.next) == (1, 1, "")
+    assert len(result.rows) == 1
+    assert visible.call_count == 1
+    assert result.next == ""
 
 
 @pytest.mark.parametrize("what", ["tasks", "frameworks", "status", "problems", "endpoints", "roles"])
@@ -461,7 +465,8 @@ def test_the_index_of_frameworks_follows_roles_and_evictions() -> None:
     index.put(name, FrameworkInfo("f", roles=(Role("ads/a"),), principal=Principal("alice")))
     assert index.find("bob", ["ads/b"]) == index.find("alice", ["ads"]) == [name]
     index.put(name, FrameworkInfo("f", roles=(Role("web"),), principal=Principal("alice")))
-    assert (index.find("bob", ["ads"]), index.find("bob", ["web"])) == ([], [name])
+    assert index.find("bob", ["ads"]) == []
+    assert index.find("bob", ["web"]) == [name]
     index.drop(name)
     assert index.find("alice", ["web"]) == []
 
@@ -527,7 +532,8 @@ def test_submissions_and_exec_are_audited_and_a_flood_of_signals_hides_no_exec()
     job = submit(sim, "service", {"name": "s", "role": "web", "command": ["true"], "instances": 0}, "wendy")
     start = StartExec(ID, "session", task.container_id, Command(("cat", "notes")))
     hidden, unknown = (ask(sim, "wendy", one, address) for one in (start, replace(start, container_id="none")))
-    assert (hidden.reason, hidden.text.replace(task.container_id, "none")) == (unknown.reason, unknown.text)
+    assert hidden.reason == unknown.reason
+    assert hidden.text.replace(task.container_id, "none") == unknown.text
     for _ in range(2 * MAX_HELD):
         agent.actor.sessions.audit.note(Mock(), "wendy", "", SignalContainer(ID, task.container_id, 9), "unauthorized")
     sim.run(2)

@@ -120,7 +120,8 @@ def test_one_accept_reserves_creates_and_launches_and_everything_survives_a_powe
     assert len(sim.agents[0].volumes) == 1
 
     do(sim, db, destroy_volume(CREATE.result), unreserve(RESERVE.result))
-    assert (total(sim), sim.agents[0].volumes) == (AGENT, {})
+    assert total(sim) == AGENT
+    assert sim.agents[0].volumes == {}
 
 
 def test_a_volume_that_is_created_again_in_the_same_accept_gets_a_new_directory() -> None:
@@ -153,11 +154,10 @@ def test_a_shared_volume_has_many_users_and_is_destroyed_after_the_last() -> Non
     db = scripted(sim, "db", RESERVE, SHARE, sleeper("a", Resources(), mounts=mounts))
     second = scripted(sim, "db", sleeper("b", Resources(), mounts=mounts))
     stranger = scripted(sim, "ads", sleeper("c", Resources(), mounts=mounts))
-    assert (second.states("b"), stranger.states("c")) == ([TaskState.RUNNING], [TaskState.ERROR])
-    assert (second.framework.offer.shared_volumes, stranger.framework.offer.shared_volumes) == (
-        SHARE.result,
-        Resources(),
-    )
+    assert second.states("b") == [TaskState.RUNNING]
+    assert stranger.states("c") == [TaskState.ERROR]
+    assert second.framework.offer.shared_volumes == SHARE.result
+    assert stranger.framework.offer.shared_volumes == Resources()
 
     sim.master.crash()
     sim.calm()
@@ -188,7 +188,8 @@ def test_nothing_is_launched_on_an_operation_that_was_lost() -> None:
     sim, db = lose_an_operation()
 
     assert db.framework.results["lost"].reason == "dropped"
-    assert (db.states("t"), db.states("all")) == ([TaskState.DROPPED], [TaskState.RUNNING])
+    assert db.states("t") == [TaskState.DROPPED]
+    assert db.states("all") == [TaskState.RUNNING]
     assert total(sim).scalar("cpus", "db") == 4_000
 
 
@@ -301,7 +302,8 @@ def test_an_agent_that_is_marked_gone_deletes_nothing_and_names_its_volumes() ->
     sim.clients.ask(lambda operation_id: MarkAgentGone(operation_id, agent_id))
     sim.run(5)
 
-    assert (sim.agents[0].up, len(sim.agents[0].volumes)) == (False, 1)
+    assert sim.agents[0].up is False
+    assert len(sim.agents[0].volumes) == 1
     assert "1 persistent volumes" in actor._abandoned_text()
 
 
@@ -465,7 +467,8 @@ def test_a_copy_keeps_its_home_while_its_role_is_hidden_from_the_service() -> No
     sim.clients.ask(lambda name: ChangeAccess(name, (AccessRule("framework0", roles=(Role("ads"),)),), enforced=True))
     instruct(sim, service, do="scale", instances=2)
 
-    assert (service.framework.volumes.homes, service.framework.volumes.may_create) == (homes, set())
+    assert service.framework.volumes.homes == homes
+    assert service.framework.volumes.may_create == set()
 
 
 @pytest.mark.slow
@@ -501,7 +504,8 @@ def test_data_that_outgrew_the_definition_fails_an_update_but_not_a_start() -> N
     instruct(sim, service, do="remove")
     restored = sim.add_framework(lambda: Service(service_spec(small)))
     sim.run(60)
-    assert (total(sim).volumes().scalar("disk"), restored.framework.state.running) == (100_000, 2)
+    assert total(sim).volumes().scalar("disk") == 100_000
+    assert restored.framework.state.running == 2
     assert len(restored.framework.volumes.oversized()) == 2
 
 
@@ -513,7 +517,8 @@ def test_an_update_shrinks_a_volume_whose_scan_is_slow(monkeypatch: pytest.Monke
     instruct(sim, service, do="apply", spec=spec(volume={"name": "data", "size": 50}))
 
     assert sum(one.state is TaskState.ERROR for one in service.statuses) == 1
-    assert (total(sim).volumes().scalar("disk"), service.framework.state.running) == (50_000, 2)
+    assert total(sim).volumes().scalar("disk") == 50_000
+    assert service.framework.state.running == 2
 
 
 def test_a_copy_within_its_guarantee_preempts_only_on_the_agent_of_its_volume() -> None:
@@ -638,7 +643,8 @@ def test_a_backup_runs_beside_the_service_and_hinders_no_update() -> None:
     instruct(sim, service, do="apply", spec=spec(volume={"name": "data", "size": 200}))
 
     assert sorted(layout(sim)) == [(0, []), (1, ["db.data.0"]), (2, ["db.data.1"])]
-    assert (service.framework.state.version, service.framework.state.behind) == (1, set())
+    assert service.framework.state.version == 1
+    assert service.framework.state.behind == set()
     sim.run(60)
     assert sim.leader.cluster.removed[backup.framework_id].outcome == "finished"
 

@@ -344,7 +344,8 @@ def test_the_ledger_says_who_ended_each_process() -> None:
 
     by = [EndedBy.OPERATOR, EndedBy.DRAIN, EndedBy.PREEMPTION, EndedBy.POWER_CUT, EndedBy.CRASH, EndedBy.ITSELF]
     assert [ended_by for ended_by, _ in ends] == by
-    assert [ends[3][1], ends[4][1]] == [30, 40]
+    assert ends[3][1] == 30
+    assert ends[4][1] == 40
 
 
 # -- the judge's independence, and its page

@@ -63,7 +63,8 @@ def test_hosts_that_end_in_turns_do_not_pass_a_task_to_and_fro_for_ever() -> Non
     record = InstanceRecord("launched", attempt=0, failures=0)
 
     for _ in range(MAX_CUT_OFFS):
-        assert (record.state, record.failures) == ("launched", 0)
+        assert record.state == "launched"
+        assert record.failures == 0
         record = after_end(record, end_of(cut_off, spec), spec)
 
     assert record.state == "failed"

@@ -51,7 +51,8 @@ def test_a_compressed_log_is_read_and_a_truncated_one_refused(tmp_path: Path) ->
     packed = gzip.compress(b"; Malm\xf6\n" + f"{swf()}\n".encode() * 3)
     path = tmp_path / "log.swf.gz"
     path.write_bytes(packed)
-    assert (len(read_log(path).jobs), len(read_log(path, max_jobs=2).jobs)) == (3, 2)
+    assert len(read_log(path).jobs) == 3
+    assert len(read_log(path, max_jobs=2).jobs) == 2
 
     path.write_bytes(packed[:-12])
     with pytest.raises(InvalidInput, match="cannot be read"):

@@ -48,7 +48,11 @@ def test_the_history_gives_back_gangs_arrays_limits_and_priorities() -> None:
     reader.add_rows(dict(zip(columns, row, strict=True)) for row in rows)
     gang, array = reader.finish().jobs
 
-    assert (gang.ranks, gang.limit_s, gang.priority, gang.role, gang.size) == (2, 50, 3, "lab", jobs[0].size)
+    assert gang.ranks == 2
+    assert gang.limit_s == 50
+    assert gang.priority == 3
+    assert gang.role == "lab"
+    assert gang.size == jobs[0].size
     assert [*gang.run_times_s, *sorted(array.run_times_s)] == pytest.approx([30, 5, 6, 7], abs=0.1)
     assert (array.ranks, array.submit_s - gang.submit_s, array.logged_wait_s) == pytest.approx((1, 10, 20), abs=0.5)
 
@@ -73,5 +77,6 @@ def test_sweeping_dead_timers_frees_them_and_changes_nothing(monkeypatch: pytest
     monkeypatch.setattr("mesos_actor.simulation.what_if.replay.SWEEP_EVERY_JOBS", 1)
     swept = Replay(workload_of(*jobs))
 
-    assert (swept.run(), swept.sim.world.events) == (expected, plain.sim.world.events)
+    assert swept.run() == expected
+    assert swept.sim.world.events == plain.sim.world.events
     assert len(swept.sim.world.schedule.heap) < len(plain.sim.world.schedule.heap) - len(jobs)

@@ -81,7 +81,8 @@ def test_a_container_that_ended_while_the_agent_was_down_has_its_status(fake: Fa
     fake.send(RecoverContainers((A,)))
 
     (recovered,) = fake.expect(ContainersRecovered).containers
-    assert (recovered.running, recovered.exit_status) == (False, 0)
+    assert recovered.running is False
+    assert recovered.exit_status == 0
 
 
 def test_files_can_be_read_until_they_are_collected(fake: FakeBench, make_launch: Launch) -> None:

@@ -58,7 +58,9 @@ def test_a_plan_is_written_and_read_again(plan: Plan) -> None:
     again = Plan.from_json(plan.to_json())
 
     assert again.faults() == plan.faults()
-    assert (again.fates, again.words, again.timed) == (plan.fates, plan.words, list(again.timed))
+    assert again.fates == plan.fates
+    assert again.words == plan.words
+    assert again.timed == list(again.timed)
 
 
 @pytest.mark.slow
@@ -174,13 +176,17 @@ def test_an_agent_that_begins_anew_while_its_launcher_stands_still_takes_part() 
 
     assert sim.agents[0].actor.registration.connected
     (entry,) = sim.leader.cluster.agents.values()
-    assert (entry.registered, entry.ready, mine.states("t")) == (True, False, [TaskState.RUNNING])
+    assert entry.registered is True
+    assert entry.ready is False
+    assert mine.states("t") == [TaskState.RUNNING]
     assert "recovery" in {condition.kind for condition in entry.conditions}
 
     host.when_stuck(stuck=False)
     sim.until(lambda: mine.states("t")[-1] is TaskState.FINISHED, 10)
     sim.run(5)
-    assert (entry.ready, entry.conditions) == (True, ())
+    (entry,) = sim.leader.cluster.agents.values()
+    assert entry.ready is True
+    assert entry.conditions == ()
 
 
 def test_a_sync_that_fails_keeps_nothing_and_ends_the_process() -> None:

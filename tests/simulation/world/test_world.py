@@ -333,7 +333,8 @@ def test_a_death_behind_a_stalled_link_is_noticed_after_the_stall_or_a_timeout()
         world.run(SECOND_US)
         client.crash()
         world.run(missed_us - SECOND_US - 100_000)
-        assert (len(echo(server).got), echo(server).lost) == (6, [])
+        assert len(echo(server).got) == 6
+        assert echo(server).lost == []
         world.run(200_000)
         assert len(echo(server).lost) == 1
         assert len(echo(server).got) == (20 if lasts_us < missed_us else 6)
@@ -404,7 +405,8 @@ def test_a_long_paused_process_loses_its_links(forever: bool) -> None:
     assert sender(client).lost == []
     world.run(2 * SECOND_US)
     assert [node for _, node in sender(client).lost] == [SERVER]
-    assert (echo(server).got, echo(server).lost) == ([0], [])
+    assert echo(server).got == [0]
+    assert echo(server).lost == []
 
     server.wake()
     world.run(2 * SECOND_US)
@@ -420,7 +422,8 @@ def test_a_frozen_client_keeps_its_links() -> None:
     client.pause(60 * SECOND_US)
     world.run(61 * SECOND_US)
 
-    assert (list(echo(server).lost), sender(client).lost) == ([], [])
+    assert list(echo(server).lost) == []
+    assert sender(client).lost == []
     assert sender(client).got == list(range(10))
 
 

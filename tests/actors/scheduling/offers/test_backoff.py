@@ -56,7 +56,8 @@ def test_backed_off_frameworks_take_turns_with_growing_delays() -> None:
 
     pauses = [after - before for before, after in pairwise(times)]
     assert max(pauses) == MAX_PAUSE_US
-    assert (pauses[0], pauses[-1]) == (FIRST_PAUSE_US, MAX_PAUSE_US)
+    assert pauses[0] == FIRST_PAUSE_US
+    assert pauses[-1] == MAX_PAUSE_US
 
 
 def test_an_answer_ends_the_backoff() -> None:

@@ -91,7 +91,8 @@ def test_many_victims_are_chosen_in_few_steps_and_killed_in_several_passes(monke
         wanted = submit(sim, 1, 999, "ads", by="ann", cpus=4)
         sim.until(lambda: running(wanted) == 1, 3)
 
-    assert (list(kills.values()), sum(map(preempted, floods))) == ([10, 10, 10, 2], 32)
+    assert list(kills.values()) == [10, 10, 10, 2]
+    assert sum(map(preempted, floods)) == 32
     assert free.call_count < 2 * 20  # the host is judged once, and used once
 
 

@@ -170,13 +170,16 @@ def test_an_agent_that_goes_takes_its_part_of_the_demand_along() -> None:
 def test_shapes_are_packed_in_the_order_given() -> None:
     pending = PendingDemand([demand("cpus:3", 2), demand("cpus:1", 5)], Kinds(), Preferences())
     pending.cover(A1, (10_000, 0, 0))  # two of three cpus, four of one
-    assert [pending.is_large_enough((999, 9, 9)), pending.is_large_enough((1_000, 0, 0))] == [False, True]
+    assert pending.is_large_enough((999, 9, 9)) is False
+    assert pending.is_large_enough((1_000, 0, 0)) is True
 
     pending.cover(A1, (1_000, 0, 0))
     was_met = pending.is_met
     pending.launched(A1, (4_000, 0, 0))  # one of each
-    assert (was_met, pending.is_met) == (True, False)
-    assert [pending.is_large_enough((1_000, 9, 9)), pending.is_large_enough((999, 0, 0))] == [True, False]
+    assert was_met is True
+    assert pending.is_met is False
+    assert pending.is_large_enough((1_000, 9, 9)) is True
+    assert pending.is_large_enough((999, 0, 0)) is False
 
 
 def test_shapes_beyond_the_bound_are_not_waited_for() -> None:

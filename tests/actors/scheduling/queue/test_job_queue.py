@@ -86,7 +86,9 @@ def test_a_burst_of_hosts_is_shared_also_with_a_framework_that_declares_nothing(
     core.add_framework(FrameworkId("c-0002"), (ANY,), ())
 
     numbers = served(core)
-    assert (numbers.count(1), numbers.count(2), len(numbers)) == (10, 10, 30)
+    assert numbers.count(1) == 10
+    assert numbers.count(2) == 10
+    assert len(numbers) == 30
 
 
 def with_a_wide_job_between_two_small_ones() -> SchedulerCore:

@@ -90,7 +90,8 @@ def test_room_that_one_agent_frees_is_offered_on_another_despite_an_older_filter
     core.recover(framework, first.agent_id, role, first.resources, 10**9)
     assert offers(core) == []
     core.recover(framework, AgentId("full"), role, Resources.of(cpus=2), 10**9)
-    assert (cpus([first]), cpus(offers(core))) == ({"a": 1}, {"a": 3})
+    assert cpus([first]) == {"a": 1}
+    assert cpus(offers(core)) == {"a": 3}
 
 
 def test_why_names_the_limit_or_the_guarantee() -> None:

@@ -54,7 +54,8 @@ def test_a_weight_set_before_its_role_exists_counts() -> None:
     tree.set_weight("a/b", 5_000)
     tree.add_job(FrameworkId("f"), Role("a/b"))
 
-    assert [tree.roles["a"].weight_milli, tree.roles["a/b"].weight_milli] == [1_000, 5_000]
+    assert tree.roles["a"].weight_milli == 1_000
+    assert tree.roles["a/b"].weight_milli == 5_000
 
 
 def test_a_role_gets_and_loses_its_virtual_leaf() -> None:
@@ -63,7 +64,8 @@ def test_a_role_gets_and_loses_its_virtual_leaf() -> None:
     child = tree.add_job(FrameworkId("f3"), Role("a/b"))
     tree.enter(child)
     assert order(tree) == ["a/b:f3", "a:f2", "a:f1"]
-    assert (tree.roles["a"].own.amounts, tree.roles["a"].own.picks) == ((9, 0, 0), 1)
+    assert tree.roles["a"].own.amounts == (9, 0, 0)
+    assert tree.roles["a"].own.picks == 1
 
     tree.charge(child, (10, 0, 0))
     assert order(tree) == ["a:f2", "a:f1", "a/b:f3"]

@@ -305,7 +305,8 @@ def test_a_call_whose_worker_died_fails_unless_retries_are_left(state: TaskState
 
     bench.lose(task, state)
     (again,) = bench.offer()
-    assert (again.task_id, again.data) == ("call-1-1", call(b"call1").data)
+    assert again.task_id == "call-1-1"
+    assert again.data == call(b"call1").data
     assert bench.task_ids == {1: "call-1-1"}
     bench.lose(again, state, "the executor has ended")
 
@@ -348,7 +349,8 @@ def test_a_call_that_its_lost_worker_had_not_begun_is_run_again() -> None:
     bench.get(FileData(ask.operation_id, 0, 64, begun_line("call-10")), SANDBOX)
 
     (again,) = bench.offer()
-    assert (again.task_id, bench.settled) == ("call-1-1", {})
+    assert again.task_id == "call-1-1"
+    assert bench.settled == {}
     assert again.executor != task.executor
 
 
@@ -425,7 +427,8 @@ def test_calls_that_run_are_ended_on_request() -> None:
 
     (kill,) = sent(bench.post(Closing(drop=True, grace_s=3)), Kill)
 
-    assert (kill.task_id, kill.grace_ms) == (task.task_id, 3_000)
+    assert kill.task_id == task.task_id
+    assert kill.grace_ms == 3_000
     assert len(sent(bench.update(task, TaskState.KILLED, ENDED), Teardown)) == 1
     assert list(bench.settled) == [1]
 
@@ -626,7 +629,8 @@ def test_no_more_calls_are_launched_at_once_than_one_message_holds(monkeypatch: 
 def look(bench: Bench, *obstacles: str) -> None:
     """The time is up, and the leader tells of these obstacles."""
     (question,) = sent(bench.timer("user/waits"), Query)
-    assert (question.what, question.match) == ("fit", Needs(Role("*"), Resources.of(cpus=1.1, mem=164)).match())
+    assert question.what == "fit"
+    assert question.match == Needs(Role("*"), Resources.of(cpus=1.1, mem=164)).match()
     bench.get(QueryResult(question.operation_id, tuple(json.dumps({"text": text}) for text in obstacles)))
 
 
@@ -683,7 +687,9 @@ def test_after_its_failover_timeout_started_calls_are_lost_and_the_others_run_in
     bench.get(Subscribed(FrameworkId("c0-0002"), ClusterId("c0"), Term(1), again.operation_id))
     (following,) = bench.offer(cpus=1.5)
 
-    assert (again.framework_id, list(bench.settled), following.task_id) == ("", [0], "call-1")
+    assert again.framework_id == ""
+    assert list(bench.settled) == [0]
+    assert following.task_id == "call-1"
     assert "no contact with the cluster for more than 11 min" in bench.settled[0][1]
     assert following.executor != started.executor
 

@@ -62,7 +62,8 @@ def loan(tmp_path: Path) -> Iterator[Loan]:
 
 def test_a_short_result_is_settled_without_the_scheduler(loan: Loan) -> None:
     for number in range(2):
-        assert (loan.channel.send(number, CALL), loan.channel.send(9, CALL)) == ("lane_task", "")
+        assert loan.channel.send(number, CALL) == "lane_task"
+        assert loan.channel.send(9, CALL) == ""
         loan.process.sendall(framed(b"V" + read_framed(loan.process.fileno())[-1:]))
         assert loan.next()[0] == number
 
@@ -74,7 +75,8 @@ def test_a_recalled_lane_task_is_returned_after_its_call(loan: Loan) -> None:
     assert not loan.channel.recall(has_ended=False)
     loan.process.sendall(framed(b"V"))
 
-    assert [loan.next(), loan.next()] == [(None, b""), (7, b"V")]
+    assert loan.next() == (None, b"")
+    assert loan.next() == (7, b"V")
     assert not loan.channel.recall(has_ended=False), "the scheduler would take it back twice"
 
 
@@ -132,7 +134,8 @@ def test_a_full_queue_of_posts_loses_neither_the_lane_task_nor_the_shutdown(
     calls.close()
 
     returned, closing = scheduler._posted
-    assert (returned.call.number, closing) == (7, Closing(drop=False))
+    assert returned.call.number == 7
+    assert closing == Closing(drop=False)
 
 
 def test_other_calls_are_left_to_the_scheduler(loan: Loan) -> None:

@@ -86,7 +86,8 @@ def test_a_program_without_modules_of_its_own_sends_none(program: Path, monkeypa
 
     content, name = OwnModules().archive()
 
-    assert (len(content), name) == (0, "")
+    assert len(content) == 0
+    assert name == ""
 
 
 def test_modules_past_the_bound_are_refused_by_name(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -116,7 +116,8 @@ def test_one_changed_byte_of_a_huge_buffer_is_noticed(place: int) -> None:
 
     buffer[place] = 1
 
-    assert (before.data[place], OUTBOX.intern(buffer).data[place]) == (0, 1)
+    assert before.data[place] == 0
+    assert OUTBOX.intern(buffer).data[place] == 1
 
 
 def test_an_answer_has_at_most_one_piece() -> None:

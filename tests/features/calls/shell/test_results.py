@@ -80,7 +80,9 @@ def test_an_exception_has_its_class_arguments_and_attributes(error: BaseExceptio
     found = there_and_back(error, tmp_path)
 
     assert type(found) is type(error)
-    assert (str(found), found.args, vars(found)) == (str(error), error.args, vars(error))
+    assert str(found) == str(error)
+    assert found.args == error.args
+    assert vars(found) == vars(error)
 
 
 @pytest.mark.parametrize("kind", [Holds, Reduces])
@@ -110,5 +112,6 @@ def test_buffers_return_however_a_result_is_cut(
 
     value, error = opened([data[begin : begin + piece_bytes] for begin in range(0, len(data), piece_bytes)])
 
-    assert (value, error) == (contents, None)
+    assert value == contents
+    assert error is None
     assert not value[0].readonly

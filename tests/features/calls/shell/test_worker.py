@@ -465,7 +465,8 @@ def test_a_call_that_is_ended_while_it_is_fetched_has_not_begun(host: Host, endi
     (status,) = told_by(worker.get(ending))
 
     assert status.state is (TaskState.KILLED if isinstance(ending, KillExecutorTask) else TaskState.FAILED)
-    assert (status.data, status.message) == (b"", "the call was ended before it began")
+    assert status.data == b""
+    assert status.message == "the call was ended before it began"
     assert host.stored_mib() == 0
 
 
@@ -484,7 +485,8 @@ def test_a_call_that_ends_its_process_is_told_of_and_the_next_has_another(tmp_pa
 
     worker.launch("t1", os._exit, (3,), {})
     status = worker.result()
-    assert (status.state, status.data) == (TaskState.FAILED, ENDED)
+    assert status.state == TaskState.FAILED
+    assert status.data == ENDED
     assert status.message == "the call's process exited with status 3"
     worker.launch("t2", os.getpid, (), {})
     first = value(worker.result())
@@ -519,8 +521,11 @@ def test_killing_a_call_ends_its_process_and_no_other(tmp_path: Path) -> None:
     marks[1].unlink()
     other = worker.result()
 
-    assert (killed.task_id, killed.state) == ("t1", TaskState.KILLED)
-    assert (other.task_id, other.state, value(other)) == ("t2", TaskState.FINISHED, 0)
+    assert killed.task_id == "t1"
+    assert killed.state == TaskState.KILLED
+    assert other.task_id == "t2"
+    assert other.state == TaskState.FINISHED
+    assert value(other) == 0
 
 
 @pytest.mark.slow
@@ -535,8 +540,12 @@ def test_a_worker_that_is_shut_down_ends_its_calls_and_takes_no_more(tmp_path: P
     (refused,) = told_by(worker.launch("t2", abs, (1,), {}))
     ended = worker.result()
 
-    assert (refused.task_id, refused.state, refused.data) == ("t2", TaskState.FAILED, b"")
-    assert (ended.task_id, ended.state, ended.data) == ("t1", TaskState.FAILED, ENDED)
+    assert refused.task_id == "t2"
+    assert refused.state == TaskState.FAILED
+    assert refused.data == b""
+    assert ended.task_id == "t1"
+    assert ended.state == TaskState.FAILED
+    assert ended.data == ENDED
     assert worker.driver.stopping
 
 

@@ -69,7 +69,9 @@ def test_a_long_answer_is_truncated_over_udp_and_whole_over_tcp() -> None:
         async with serving(ZONE, "127.0.0.1", 0) as port:
             short = await dns.asyncquery.udp(query, "127.0.0.1", 120, port)
             whole = await dns.asyncquery.tcp(query, "127.0.0.1", 120, port)
-        assert short.flags & dns.flags.TC and (len(short.answer[0]), len(whole.answer[0])) == (30, 99)
+        assert short.flags & dns.flags.TC
+        assert len(short.answer[0]) == 30
+        assert len(whole.answer[0]) == 99
 
     asyncio.run(ask())
 
@@ -86,4 +88,5 @@ def test_the_cache_shares_one_query_and_outlasts_the_masters(monkeypatch: pytest
             await lists.look_up("db")
 
     asyncio.run(ask())
-    assert (answers, errors) == ([], ["no master"])
+    assert answers == []
+    assert errors == ["no master"]

@@ -75,7 +75,8 @@ def test_calls_events_offers_and_filters_of_a_framework_are_counted() -> None:
         "subscribed": 1,
         "tasks/active/task_running": 1,
     }
-    assert (found["allocator/mesos/offer_filters/roles/*/active"], found["master/event_queue_messages"]) == (1, 7)
+    assert found["allocator/mesos/offer_filters/roles/*/active"] == 1
+    assert found["master/event_queue_messages"] == 7
     assert found["allocator/mesos/allocation_run_latency_ms/count"] >= 2
     assert [name for name in found if name.startswith("mesos_actor_")] == []
 
@@ -89,8 +90,10 @@ def test_tasks_and_resources_have_series_by_role_and_a_failover_counts_no_end_tw
 
     found = samples(cluster)
     assert found['tasks{role="*",state="running"}'] == found['resource_allocated{resource="cpus",role="*"}'] == 1
-    assert (found['agents{state="ready"}'], found['tasks_ended_total{role="*",state="failed"}']) == (1, 0)
-    assert (found['task_start_duration_seconds_bucket{le="0.1"}'], found["task_start_duration_seconds_count"]) == (0, 1)
+    assert found['agents{state="ready"}'] == 1
+    assert found['tasks_ended_total{role="*",state="failed"}'] == 0
+    assert found['task_start_duration_seconds_bucket{le="0.1"}'] == 0
+    assert found["task_start_duration_seconds_count"] == 1
 
     world.update(framework, agent_id, TaskState.FAILED, number=1)
     cluster.settle()
@@ -119,10 +122,8 @@ def test_a_quota_is_reported_with_its_consumption() -> None:
     cluster.call("UPDATE_QUOTA", {"force": True, "quota_configs": [{"role": "*", "limits": limits}]})
 
     found = samples(cluster)
-    assert (found['quota_consumed{resource="cpus",role="*"}'], found['quota_limit{resource="mem",role="*"}']) == (
-        1,
-        2**20,
-    )
+    assert found['quota_consumed{resource="cpus",role="*"}'] == 1
+    assert found['quota_limit{resource="mem",role="*"}'] == 2**20
     assert cluster.ask("/metrics/snapshot").json["allocator/mesos/quota/roles/*/resources/cpus/limit"] == 2
 
 

@@ -66,4 +66,5 @@ def test_a_strangers_body_is_discarded() -> None:
     (request,), _ = talk(UPLOAD, outlet=outlet_of(set()))
 
     assert isinstance(request, HttpRequest)
-    assert (request.principal, request.body) == ("", b"")
+    assert request.principal == ""
+    assert request.body == b""

@@ -28,8 +28,12 @@ def test_a_request_is_handed_over_whole_and_answered() -> None:
 
     (request,) = said
     assert isinstance(request, HttpRequest)
-    assert (request.method, request.path, request.query) == ("POST", "/a b", "x=1")
-    assert (request.headers["x-name"], request.body, request.principal) == ("one", b"hello", ME)
+    assert request.method == "POST"
+    assert request.path == "/a b"
+    assert request.query == "x=1"
+    assert request.headers["x-name"] == "one"
+    assert request.body == b"hello"
+    assert request.principal == ME
     assert answer.startswith(b"HTTP/1.1 202 Accepted\r\n")
     assert b"\r\nContent-Length: 0\r\n" in answer
 
@@ -142,7 +146,9 @@ def test_what_is_too_large_is_refused_before_it_is_kept(monkeypatch: pytest.Monk
 def test_a_malformed_request_is_refused_and_not_logged(data: bytes, caplog: pytest.LogCaptureFixture) -> None:
     said, answer = talk(data)
 
-    assert (said, answer.split()[1], caplog.text) == ([], b"400", "")
+    assert said == []
+    assert answer.split()[1] == b"400"
+    assert caplog.text == ""
 
 
 @pytest.mark.parametrize(

@@ -116,4 +116,5 @@ def test_executors_are_walked_once_for_each_change_and_not_for_each_connection()
         change()
         found.append(asyncio.run(holder()))
 
-    assert (found, walks) == ([None, None, "c", "c", None], [1, 1, 1, 0, 1])
+    assert found == [None, None, "c", "c", None]
+    assert walks == [1, 1, 1, 0, 1]

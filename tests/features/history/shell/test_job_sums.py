@@ -46,14 +46,17 @@ def test_the_sums_cover_every_task_of_every_attempt() -> None:
     sums = sums_of(tasks)
 
     assert sums.uses == (GroupUse("t", 1_502, 9, 1_250, 2_000, 0, 2, 8),)
-    assert (sums.totals.finished, sums.totals.failed, sums.totals.cpu_time_ms) == (1_501, 1, 1_501)
+    assert sums.totals.finished == 1_501
+    assert sums.totals.failed == 1
+    assert sums.totals.cpu_time_ms == 1_501
     assert [(ending.framework_id, ending.task_ids) for ending in sums.endings] == [("g", ("t.7.1",))]
 
 
 def test_a_graph_of_many_groups_keeps_its_peak() -> None:
     uses = sums_of([task(f"g{number}.0", memory_peak_bytes=number) for number in range(99)]).uses
 
-    assert (len(uses), uses[0].group) == (MAX_USES + 1, "g98")
+    assert len(uses) == MAX_USES + 1
+    assert uses[0].group == "g98"
 
 
 def test_a_stranger_gets_no_sums_and_a_viewer_no_items() -> None:
@@ -92,4 +95,5 @@ def test_the_tasks_of_other_jobs_cost_nothing(view: Any, match: dict[str, str]) 
 def test_a_task_that_has_finished_without_one_of_its_processes_is_named() -> None:
     totals = sums_of([task("t.0"), task("t.1", message=f"{OOM_NOTE} 'dd'")]).totals
 
-    assert (totals.lost_processes, totals.lost_process_example) == (1, f"t.1: {OOM_NOTE} 'dd'")
+    assert totals.lost_processes == 1
+    assert totals.lost_process_example == f"t.1: {OOM_NOTE} 'dd'"

@@ -56,7 +56,10 @@ def test_a_task_becomes_one_trace_with_its_cause() -> None:
     tracer.provider.shutdown()
 
     *children, root = exporter.get_finished_spans()
-    assert (root.name, root.start_time, root.end_time, root.status.is_ok) == ("task", 10_000, 90_000, False)
+    assert root.name == "task"
+    assert root.start_time == 10_000
+    assert root.end_time == 90_000
+    assert root.status.is_ok is False
     assert [span.name for span in children] == ["queue", "offer", "dispatch", "start", "run"]
     shared = {
         (f"{span.context.trace_id:032x}", span.parent.span_id, span.attributes["mesos_actor.cause"])

@@ -87,9 +87,12 @@ def test_pages_of_changes_miss_nothing_and_do_not_echo(db: sqlite3.Connection, m
         rows, after = store.changes(after, "reader")
         tasks |= {row.run_id for row in rows.tasks}
         days |= {row.day for row in rows.usage}
-    assert (tasks, days) == ({f"t{number}" for number in range(8)}, set(range(8)))
+    assert tasks == {f"t{number}" for number in range(8)}
+    assert days == set(range(8))
     reopened = HistoryStore(db, "new", 0)
-    assert (reopened.id, reopened.position, reopened.cursors) == ("s", after, {"m": ReplicationCursor("reader", 5)})
+    assert reopened.id == "s"
+    assert reopened.position == after
+    assert reopened.cursors == {"m": ReplicationCursor("reader", 5)}
 
 
 def test_a_full_store_gives_up_its_oldest_ended_tasks_and_an_old_day_expires(db: sqlite3.Connection) -> None:
@@ -105,7 +108,8 @@ def test_a_full_store_gives_up_its_oldest_ended_tasks_and_an_old_day_expires(db:
 
     left = [row["task_id"] for row in read(db, "tasks")]
     assert left == [*(f"t{number}" for number in range(1_999, 2_000 - len(left), -1)), "t-1"]
-    assert (len(left) > 500, store.size_bytes <= max_bytes) == (True, True)
+    assert len(left) > 500
+    assert store.size_bytes <= max_bytes
     assert [row["day"] for row in read(db, "usage")] == ["1970-01-03"]
 
 
@@ -121,8 +125,10 @@ def test_filters_periods_sums_and_pages(db: sqlite3.Connection) -> None:
     def ids(**fields: Any) -> str:
         return " ".join(row["task_id"] for row in read(db, "tasks", limit=1, **fields))
 
-    assert (ids(), ids(match={"role": "r", "state": "FAILED,RUNNING"})) == ("t4 t3 t2 t1", "t4 t2")
-    assert (ids(since_us=2 * DAY_US, until_us=3 * DAY_US), ids(since_us=9 * DAY_US)) == ("t3", "t4")
+    assert ids() == "t4 t3 t2 t1"
+    assert ids(match={"role": "r", "state": "FAILED,RUNNING"}) == "t4 t2"
+    assert ids(since_us=2 * DAY_US, until_us=3 * DAY_US) == "t3"
+    assert ids(since_us=9 * DAY_US) == "t4"
     sums = [
         (row["day"], row["tasks"], row["failed"], row["cpu_hours"])
         for row in read(db, "tasks", group_by=("day",), limit=2)
@@ -170,7 +176,8 @@ def test_a_command_is_shown_only_to_those_who_may_read_its_job(
     request = ReadHistory(Address(""), QueryHistory(OperationId("q"), "tasks"), "ann", None, (), roles)
 
     found = sorted(json.loads(row)["command"] for row in answer(db, request, 9 * DAY_US)[0])
-    assert (len(found), "".join(found)) == (3, seen)
+    assert len(found) == 3
+    assert "".join(found) == seen
 
 
 @pytest.mark.parametrize(

@@ -97,7 +97,8 @@ def test_the_first_failure_counts_once_for_all(status: int, keys: dict[str, int]
     late = Run(duration_us=4_000_000, exit_status=1, ignores_term=True)
     sim, gang, launches = start(late, Run(duration_us=3_000_000, exit_status=status), Run(), **keys)
 
-    assert (outcome(sim, gang), len(launches)) == (expected, count)
+    assert outcome(sim, gang) == expected
+    assert len(launches) == count
 
 
 def test_all_ranks_are_told_the_address_of_rank_0() -> None:
@@ -114,4 +115,6 @@ def test_a_gang_that_does_not_start_in_time_is_lost_and_uses_no_requeue() -> Non
 
     record = after_end(InstanceRecord("launched", 0, 0), AttemptEnd.WITH_GANG, spec)
 
-    assert (record.requeues, record.losses, record.awaits_retry) == (0, 1, True)
+    assert record.requeues == 0
+    assert record.losses == 1
+    assert record.awaits_retry is True

@@ -146,7 +146,8 @@ def test_exceeding_max_failures_aborts_the_batch() -> None:
     batch = state(*groups, kept=store(batch))
     batch.apply_status(status(tasks[1], FAILED, "status 2"))
 
-    assert (batch.outcome, batch.unwanted) == ("", ids(tasks[2:]))
+    assert batch.outcome == ""
+    assert batch.unwanted == ids(tasks[2:])
     for task in tasks[2:]:
         batch.apply_status(status(task, TaskState.KILLED))
     assert batch.outcome == "failed: t.0: status 1; 2 instances failed; the rest was stopped by --max-failures 1"
@@ -178,9 +179,13 @@ def test_what_waits_for_a_failure_begins_when_all_else_has_ended() -> None:
     tasks = place(batch)
     batch.apply_status(status(tasks[0], FAILED))
 
-    assert (batch.outcome, batch.unwanted, place(batch)) == ("", ["a.1", "b.0"], [])
+    assert batch.outcome == ""
+    assert place(batch) == []
+    assert batch.unwanted == ["a.1", "b.0"]
     batch = state(*groups, kept=store(batch))
-    assert (batch.outcome, batch.unwanted, place(batch)) == ("", ["a.1", "b.0"], [])
+    assert batch.outcome == ""
+    assert place(batch) == []
+    assert batch.unwanted == ["a.1", "b.0"]
     batch.apply_status(status(tasks[1], TaskState.KILLED))
     (clean_up,) = place(batch)
     batch.apply_status(status(tasks[2], TaskState.UNREACHABLE))  # not run again
@@ -249,7 +254,8 @@ def test_a_task_is_ended_for_good_between_two_attempts() -> None:
 
     batch.cancel(find(batch, "a.0"))
 
-    assert (batch.outcome, place(batch)) == ("cancelled: 1 of its instances", [])
+    assert batch.outcome == "cancelled: 1 of its instances"
+    assert place(batch) == []
 
 
 @pytest.mark.parametrize("task_id", ["b.0", "a.1", "a.x", "a", "a.0.x", ""])

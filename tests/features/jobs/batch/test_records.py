@@ -61,7 +61,9 @@ def test_a_log_with_one_record_for_each_instance_is_continued() -> None:
     batch.apply_status(status(batch.launched()[0][0], TaskState.FINISHED))
     batch = state(group, kept=store(batch, kept))
 
-    assert (batch.launched(), ids(batch.place(offer())), batch.ended) == ([("t.4", "a")], ["t.5"], {"done": 5})
+    assert batch.launched() == [("t.4", "a")]
+    assert ids(batch.place(offer())) == ["t.5"]
+    assert batch.ended == {"done": 5}
 
 
 def test_the_rest_of_a_million_is_a_few_records() -> None:

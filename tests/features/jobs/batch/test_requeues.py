@@ -31,4 +31,5 @@ def test_only_an_end_that_costs_a_retry_is_a_failure(first_runs: Run, keys: dict
 
     for query in (QueryHistory(OperationId("q"), "frameworks"), QueryHistory(OperationId("q"), "usage")):
         (row,) = rows_of(sim, query)
-        assert (row["tasks"], row["failed"]) == (3, failed)
+        assert row["tasks"] == 3
+        assert row["failed"] == failed

@@ -109,7 +109,8 @@ def test_a_hold_a_start_time_and_max_running_can_be_changed_and_outlive_the_lead
     instruct(bench.sim, job, "update", hold=False, start_at=start_s)
     instruct(bench.sim, job, "update", max_running=1)
     bench.fail_over()
-    assert (bench.launched_after(15), bench.launched_after(10)) == (0, 1)
+    assert bench.launched_after(15) == 0
+    assert bench.launched_after(10) == 1
 
     instruct(bench.sim, job, "update", max_running=3)
     assert bench.launched_after(8) == 3
@@ -124,7 +125,8 @@ def test_a_new_time_limit_reaches_a_running_task_whose_agent_was_down(old: int, 
     instruct(bench.sim, job, "update", time_limit=new)
     agent.start()
 
-    assert (state_of_outcome(outcome(bench.sim, job)), len(bench.launches)) == (state, 1)
+    assert state_of_outcome(outcome(bench.sim, job)) == state
+    assert len(bench.launches) == 1
 
 
 def test_a_raised_priority_preempts() -> None:
@@ -167,7 +169,8 @@ def test_cancelling_a_rank_cancels_its_gang() -> None:
 
     instruct(bench.sim, job, "cancel", task="minute.1")
 
-    assert (outcome(bench.sim, job), len(bench.launches)) == ("cancelled: 3 of its instances", 3)
+    assert outcome(bench.sim, job) == "cancelled: 3 of its instances"
+    assert len(bench.launches) == 3
 
 
 @pytest.mark.slow
@@ -208,7 +211,8 @@ def test_a_power_cut_uses_no_retry_whichever_message_of_the_agent_is_lost(
     for host in ("agent0", "master0"):
         bench.sim.faults.crash(host, machine=True, restart_after_s=1)
 
-    assert (outcome(bench.sim, job), len(bench.launches)) == ("finished", 2)
+    assert outcome(bench.sim, job) == "finished"
+    assert len(bench.launches) == 2
 
 
 @pytest.mark.parametrize("pause_at_s", [2, 3, 5, 6])

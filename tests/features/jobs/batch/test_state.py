@@ -395,14 +395,18 @@ def test_short_tasks_of_a_graph_are_queued_but_never_ahead_of_what_they_wait_for
             batch.apply_status(replace(status(task, TaskState.FINISHED), source=Source.AGENT, timestamp_us=1))
         finished, longest = finished | set(ids(tasks)), max(longest, len(tasks))
 
-    assert (batch.outcome, len(finished)) == ("finished", 80) and longest > 5
+    assert batch.outcome == "finished"
+    assert len(finished) == 80
+    assert longest > 5
 
 
 def test_more_shapes_than_a_demand_has_are_served_in_turns() -> None:
     batch = state(*({"name": f"t{at}", "cpus": 0, "mem": 1 + at} for at in range(150)))
 
-    assert (len(batch.place(offer("mem:99999"))), batch.cut_short) == (100, True)
-    assert (len(batch.place(offer("mem:99999"))), batch.cut_short) == (50, False)
+    assert len(batch.place(offer("mem:99999"))) == 100
+    assert batch.cut_short is True
+    assert len(batch.place(offer("mem:99999"))) == 50
+    assert batch.cut_short is False
 
 
 @pytest.mark.parametrize("is_alike", [False, True])
@@ -445,7 +449,8 @@ def test_a_restarted_scheduler_does_not_launch_a_running_retry_again() -> None:
 
     again = state({"name": "t", "retries": 1}, kept=store(batch))
 
-    assert (again.launched(), again.place(offer())) == ([(retry.task_id, "a")], [])
+    assert again.launched() == [(retry.task_id, "a")]
+    assert again.place(offer()) == []
 
 
 def test_a_batch_that_saves_its_output_gives_each_task_its_file() -> None:

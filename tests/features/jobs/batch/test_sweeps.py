@@ -38,7 +38,8 @@ def test_a_sweep_stops_when_its_first_ten_have_failed(keys: dict[str, Any]) -> N
     end(batch, tasks[:9], TaskState.FAILED)
     assert batch.unwanted == []
     end(batch, tasks[9:10], TaskState.FAILED)
-    assert (batch.unwanted, launch(batch)) == (ids(tasks[10:]), [])
+    assert batch.unwanted == ids(tasks[10:])
+    assert launch(batch) == []
 
     end(batch, tasks[10:], TaskState.KILLED)
     assert batch.outcome.endswith(f"; 10 instances failed; {STOPPED}")
@@ -52,7 +53,8 @@ def test_quick_failures_do_not_stop_a_slow_instance_of_the_first_ten() -> None:
     end(batch, tasks, TaskState.FAILED)
     end(batch, [slow], TaskState.FINISHED)
 
-    assert (batch.unwanted, batch.outcome) == ([], "failed: t.0: status 1; 29 instances failed")
+    assert batch.unwanted == []
+    assert batch.outcome == "failed: t.0: status 1; 29 instances failed"
 
 
 def test_a_sweep_with_a_success_goes_on() -> None:

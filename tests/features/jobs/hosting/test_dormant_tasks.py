@@ -197,7 +197,8 @@ def test_a_new_leader_starts_no_scheduler_for_tasks_that_only_run(keys: dict[str
 
     assert not woken
     (row,) = rows(running.sim, "frameworks")
-    assert (row["state"], row["progress"]["running"]) == ("active", 2)
+    assert row["state"] == "active"
+    assert row["progress"]["running"] == 2
     assert outcome(running.sim, running.job) == "finished"
 
 

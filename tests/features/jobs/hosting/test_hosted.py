@@ -166,7 +166,8 @@ def test_a_job_belongs_to_its_submitter_and_only_its_scheduler_acts_for_it() -> 
         assert ask(sim, request, principal).reason == "unauthorized", request
 
     assert ask(sim, Subscribe(FrameworkInfo("web"), job, force=True)).reason == "failed-over"
-    assert (ask(sim, again).reason, data_of(ask(sim, again))) == ("exists", job)
+    assert ask(sim, again).reason == "exists"
+    assert data_of(ask(sim, again)) == job
     assert list(sim.leader.cluster.scheduler_owners.values()) == ["ann"]
 
 
@@ -291,4 +292,5 @@ def test_a_new_leader_starts_a_few_scheduler_processes_at_a_time() -> None:
         return all(process.address for process in hosted)
 
     sim.until(have_all_started, within_s=0.5)
-    assert (len(hosted), max(starting)) == (2 * SHARED_PROCESSES, MAX_STARTING)
+    assert len(hosted) == 2 * SHARED_PROCESSES
+    assert max(starting) == MAX_STARTING

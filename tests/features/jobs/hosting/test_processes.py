@@ -96,4 +96,5 @@ def test_a_process_polls_as_rarely_as_agents_are_pinged() -> None:
 
     sim.run(100)
 
-    assert (polls, processes(sim)) == ([], before)
+    assert polls == []
+    assert processes(sim) == before

@@ -87,7 +87,8 @@ def test_a_later_attempt_takes_the_place_of_the_one_in_the_backup(is_gang: bool,
 
     restore(sim, backup)
 
-    assert (outcome(sim, job), starts(sim)) == ("finished", before)
+    assert outcome(sim, job) == "finished"
+    assert starts(sim) == before
 
 
 def test_a_batch_that_has_used_up_its_retries_fails_again_without_running() -> None:
@@ -115,16 +116,19 @@ def test_forgotten_work_is_held_under_any_leader_until_an_operator_releases_it()
     assert ask(sim, ReleaseRestored(OperationId("member"))).reason == "unauthorized"
     newer = submit(sim, "batch", {"name": "newer", "task": [group()]}, "cluster")
     assert outcome(sim, newer) == "finished"
-    assert (starts(sim)[job], paused(sim, job)) == (8, HELD_BY_RESTORE)
+    assert starts(sim)[job] == 8
+    assert paused(sim, job) == HELD_BY_RESTORE
     (problem,) = rows(sim, "problems")
     assert f"work ({id_number(job)}), own" in problem["text"] and "revocations" in problem["remedy"]
     assert rows(sim, "problems", "bob") == []
 
     release(sim)
     restart_master(sim)
-    assert (outcome(sim, job), starts(sim)[job]) == ("finished", 8 + 6)
+    assert outcome(sim, job) == "finished"
+    assert starts(sim)[job] == 8 + 6
     release(sim)
-    assert (paused(sim, own), rows(sim, "problems", "cluster")) == ("held", [])
+    assert paused(sim, own) == "held"
+    assert rows(sim, "problems", "cluster") == []
 
 
 def test_a_cron_time_runs_once_and_a_suspension_stays() -> None:
@@ -144,7 +148,8 @@ def test_a_cron_time_runs_once_and_a_suspension_stays() -> None:
     assert "up to the restore" in instruct(sim, job)["runs"][-1]["outcome"]
 
     restore(sim, backup, 200)
-    assert (len(starts(sim)), instruct(sim, job)["state"]) == (2, HELD_BY_RESTORE)
+    assert len(starts(sim)) == 2
+    assert instruct(sim, job)["state"] == HELD_BY_RESTORE
     release(sim)
     sim.until(lambda: len(starts(sim)) > 2)
     assert instruct(sim, suspended)["state"] == "suspended"
@@ -206,4 +211,5 @@ def test_an_early_release_waits_for_a_late_host_and_says_so() -> None:
     assert "restore-awaits-hosts" in [problem["kind"] for problem in rows(sim, "problems")]
 
     sim.agents[0].start()
-    assert (outcome(sim, job), starts(sim)) == ("finished", {job: 8})
+    assert outcome(sim, job) == "finished"
+    assert starts(sim) == {job: 8}

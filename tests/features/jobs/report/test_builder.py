@@ -70,7 +70,9 @@ def test_a_job_has_still_failed_when_a_rerun_of_some_failures_has_finished() -> 
 
     report = builder(logs, exited("t.1", "t.2")).build({})
 
-    assert (report.state, report.outcome, report.instances) == ("failed", "", {"finished": 2, "failed": 1})
+    assert report.state == "failed"
+    assert report.outcome == ""
+    assert report.instances == {"finished": 2, "failed": 1}
     assert [group.rerun for group in report.failures] == ["mesos-actor submit --again 2 --indexes 2"]
 
 

@@ -15,11 +15,13 @@ def test_an_update_goes_on_from_records_as_they_are_stored() -> None:
 
     service = ServiceState(spec(), {key: msgspec.msgpack.encode(value) for key, value in records.items()})
 
-    assert (service.version, service.behind) == (1, {0})
+    assert service.version == 1
+    assert service.behind == {0}
     assert service.launched() == [("web.0.1", "a"), ("web.0.2", "b")]
 
 
 def test_the_history_is_read_as_it_is_stored() -> None:
     service = ServiceState(spec(), {"revision/0": msgspec.msgpack.encode([0, spec(), "good", 5])})
 
-    assert (service.history[0].outcome, service.history[0].at_us) == ("good", 5)
+    assert service.history[0].outcome == "good"
+    assert service.history[0].at_us == 5

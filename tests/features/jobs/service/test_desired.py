@@ -19,7 +19,8 @@ def test_a_first_version_that_runs_is_returned_to_although_it_was_never_proven()
     clock.service.apply(spec(**BETTER))
     run(clock, 30, runs=False)
 
-    assert (clock.service.version, clock.service.trial.failed_version) == (0, 1)
+    assert clock.service.version == 0
+    assert clock.service.trial.failed_version == 1
 
 
 def test_an_earlier_version_that_is_applied_again_and_fails_gives_way_to_the_later() -> None:
@@ -29,7 +30,8 @@ def test_an_earlier_version_that_is_applied_again_and_fails_gives_way_to_the_lat
     clock.service.apply(spec())
     run(clock, 30, runs=False)
 
-    assert (clock.service.version, clock.service.trial.failed_version) == (1, 0)
+    assert clock.service.version == 1
+    assert clock.service.trial.failed_version == 0
 
 
 @pytest.mark.parametrize("order", ["apply", "roll back"])

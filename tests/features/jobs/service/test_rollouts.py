@@ -34,7 +34,8 @@ def test_an_updated_copy_that_turns_unready_holds_the_update_and_then_fails_it(o
 
     run(clock, 10)
 
-    assert (clock.versions(), clock.service.ready) == ([0, 0, 0], 3)
+    assert clock.versions() == [0, 0, 0]
+    assert clock.service.ready == 3
     assert clock.service.trial.failure.startswith("web.0.2 is no longer ready")
 
 
@@ -102,7 +103,8 @@ def test_canaries_wait_for_promotion_without_a_deadline(order: str) -> None:
     clock = applied(order, update={"canary": 2})
     run(clock, 10)
     clock.step(10_000)
-    assert (clock.launched, len(clock.killed)) == (["web.0.2", "web.1.2"], 2 * (order == "stop-first"))
+    assert clock.launched == ["web.0.2", "web.1.2"]
+    assert len(clock.killed) == 2 * (order == "stop-first")
 
     clock.service.promote()
     run(clock, 6)
@@ -157,7 +159,8 @@ def test_a_canary_that_dies_after_it_was_healthy_is_replaced_and_at_last_rolled_
             clock.service.promote()
     run(clock, 1)
 
-    assert (clock.service.version, clock.killed) == (0, [])
+    assert clock.service.version == 0
+    assert clock.killed == []
 
 
 def test_the_deadline_counts_from_apply_for_a_canary_that_fits_nowhere() -> None:
@@ -166,7 +169,9 @@ def test_the_deadline_counts_from_apply_for_a_canary_that_fits_nowhere() -> None
     assert clock.service.next_wake_us(clock.now) == clock.now + 300 * S
     clock.step(300)
 
-    assert (clock.service.version, clock.killed, clock.launched) == (0, [], [])
+    assert clock.service.version == 0
+    assert clock.killed == []
+    assert clock.launched == []
 
 
 def test_a_rollback_restores_neither_an_old_number_nor_a_version_that_ran_no_copy() -> None:
@@ -221,7 +226,8 @@ def test_rollbacks_go_further_back_and_reach_any_kept_version() -> None:
     for to, reached in ((None, 10), (None, 9), (3, 3), (11, 11)):
         clock.service.roll_back(to)
         run(clock, 8)
-        assert (clock.versions(), clock.service.spec.env) == ([reached] * 3, {"V": str(reached)})
+        assert clock.versions() == [reached] * 3
+        assert clock.service.spec.env == {"V": str(reached)}
 
     assert sum(key.startswith("revision/") for key in kept) == MAX_REVISIONS
     with pytest.raises(InvalidInput, match="keeps no version 1;"):
@@ -252,7 +258,8 @@ def test_scaling_down_keeps_the_spread_and_scaling_up_fills_the_gaps(hosts: str,
     clock.step()
     clock.service = ServiceState(spec(), dict(clock.service.take_changes()))
     run(clock, 3)
-    assert (Counter(agent for _, agent in clock.service.launched()), clock.launched) == (Counter(left.split()), [])
+    assert Counter(agent for _, agent in clock.service.launched()) == Counter(left.split())
+    assert clock.launched == []
 
     clock.service.scale(len(hosts.split()))
     assert clock.service.members == set(range(len(hosts.split())))
@@ -295,4 +302,5 @@ def test_a_paused_restart_leaves_no_trace_in_new_copies_or_the_next_restart() ->
         note(clock.service, f"web.{index}.2", TaskState.KILLED, clock.now)
     run(clock, 3)
 
-    assert (clock.versions(), clock.service.trial.is_paused) == ([1, 1, 1, 1], False)
+    assert clock.versions() == [1, 1, 1, 1]
+    assert clock.service.trial.is_paused is False

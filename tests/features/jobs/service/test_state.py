@@ -46,7 +46,8 @@ def test_a_launch_that_a_bound_refuses_is_repeated_after_a_pause(reason: Reason,
         (task,) = service.place(offer(), now_us)
         service.apply_status(Status(task.task_id, TaskState.DROPPED, Source.AGENT, reason=reason), now_us)
 
-        assert (service.place(offer(), now_us), service.next_wake_us(now_us)) == ([], now_us + S)
+        assert service.place(offer(), now_us) == []
+        assert service.next_wake_us(now_us) == now_us + S
 
 
 def test_a_long_run_resets_a_copys_failure_count() -> None:
@@ -202,4 +203,5 @@ def test_an_unready_copy_shows_the_latest_reason_that_its_agent_gave() -> None:
         service.apply_status(Status(TaskId("web.0.1"), TaskState.RUNNING, source, message=text, healthy=False), 10 * S)
 
     assert service.unready == {"web.0.1": "status 503"}
-    assert (service.running, service.ready) == (3, 2)
+    assert service.running == 3
+    assert service.ready == 2

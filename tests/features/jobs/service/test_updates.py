@@ -18,7 +18,8 @@ def test_a_copy_is_ended_once_its_replacement_is_healthy() -> None:
     for index in range(3):
         clock.step()
         clock.step(1.9)
-        assert (clock.killed, clock.launched[index:]) == ([f"web.{i}.1" for i in range(index)], [f"web.{index}.2"])
+        assert clock.killed == [f"web.{i}.1" for i in range(index)]
+        assert clock.launched[index:] == [f"web.{index}.2"]
         clock.step(0.1)
 
     assert clock.killed == ["web.0.1", "web.1.1", "web.2.1"]
@@ -185,7 +186,9 @@ def test_applying_the_former_spec_again_is_going_back() -> None:
     clock.service.apply(spec())
     clock.step(100)
 
-    assert (clock.killed, clock.launched, clock.versions()) == ([], [], [0, 0, 0])
+    assert clock.killed == []
+    assert clock.launched == []
+    assert clock.versions() == [0, 0, 0]
 
 
 def test_a_rollback_without_a_good_version_is_refused() -> None:
@@ -226,7 +229,8 @@ def test_a_copy_that_ends_during_its_restart_is_succeeded_at_once() -> None:
     note(clock.service, "web.0.1", TaskState.FAILED, clock.now)
     clock.step(2)
 
-    assert (clock.launched, clock.killed) == (["web.0.2", "web.1.2"], [])
+    assert clock.launched == ["web.0.2", "web.1.2"]
+    assert clock.killed == []
 
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
@@ -335,7 +339,8 @@ def test_a_stopped_update_keeps_its_first_reason() -> None:
 
     clock.step(runs=False)
 
-    assert (clock.launched, clock.service.trial.stopped) == (["web.0.2", "web.1.2"], "web.0.2: ")
+    assert clock.launched == ["web.0.2", "web.1.2"]
+    assert clock.service.trial.stopped == "web.0.2: "
 
 
 def test_an_update_without_canaries_cannot_be_promoted() -> None:

@@ -63,7 +63,8 @@ def test_files_and_variables_have_placeholders_too() -> None:
         ("http://h/1/a%20%25a.x%23extract", "a %a"),
     ]
     assert [(file.directory, file.name) for file in made.output_files] == [("/d", "a %a.log")]
-    assert (made.env["N"], made.cwd) == ("1", "/d")
+    assert made.env["N"] == "1"
+    assert made.cwd == "/d"
 
 
 def test_an_arrays_numbers_are_in_ids_variables_and_file_names() -> None:

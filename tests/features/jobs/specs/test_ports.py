@@ -112,6 +112,7 @@ def test_a_fixed_port_that_a_stranger_has_left_is_tried_at_once_on_request() -> 
     sim = cluster(agents=1, resources=RESOURCES, runs=lambda _: taken.pop() if taken else Run(duration_us=None))
     job = submit(sim, "service", WEB | {"ports": [80]})
     sim.run(10)
-    assert (taken, running(sim)) == ([], 0)
+    assert taken == []
+    assert running(sim) == 0
     instruct(sim, job, "retry")
     sim.until(lambda: running(sim) == 1, 2)

@@ -49,7 +49,8 @@ def test_tasks_and_files_are_shown_after_a_restart_and_without_secrets() -> None
     scene.sim.run(0.5)
 
     url = f"/files/download?path={sandbox(scene, 'done')}/stdout"
-    assert (scene.get(url, "alice").body, scene.get(url, "bob").status) == (b"hello\n", 403)
+    assert scene.get(url, "alice").body == b"hello\n"
+    assert scene.get(url, "bob").status == 403
     assert [one["status"]["executor_pid"] > 0 for one in json.loads(scene.get("/containers").body)] == [True, True]
     assert b"secret" not in scene.call("GET_STATE").body + scene.get("/state").body
 
@@ -195,7 +196,8 @@ def test_no_request_crashes_the_agent_or_goes_unanswered(rng: random.Random, tex
 
 def test_resource_providers_are_off() -> None:
     answer = Scene(sleeper("t")).call("REMOVE_RESOURCE_PROVIDER_CONFIG", "cluster", type="t", name="n")
-    assert (answer.status, answer.body) == (500, b"Missing required flag --resource_provider_config_dir")
+    assert answer.status == 500
+    assert answer.body == b"Missing required flag --resource_provider_config_dir"
 
 
 def test_a_streamed_request_gets_no_answer_of_an_endpoint() -> None:

@@ -10,8 +10,9 @@ def test_backlogs_are_full_together_until_their_messages_have_gone() -> None:
     first, second = EventBacklog[int](total), EventBacklog[int](total)
     first.add(1, MAX_WAITING_BYTES)
     second.add(2, 1)
-    assert [first.is_full, second.is_full] == [True, True]
+    assert all(backlog.is_full for backlog in (first, second))
 
-    assert second.pop() == 2 and not first.is_full
+    assert second.pop() == 2
+    assert not first.is_full
     first.clear()
     assert total.size_bytes == 0

@@ -72,7 +72,8 @@ def impersonate() -> None:
         assert scene.as_executor("e", "UPDATE", principal, status=status("t", "TASK_FAILED")).status == 403
         assert scene.as_executor("e", "MESSAGE", principal, data=b"x").status == 403
         assert scene.as_executor("e", "SUBSCRIBE", principal).status == 403
-    assert (stream.is_open, scene.owner.received) == (True, [])
+    assert stream.is_open is True
+    assert scene.owner.received == []
     assert [(one.task_id, one.message) for one in scene.owner.statuses] == [("u", IMPOSTOR.message)]
 
 
@@ -96,7 +97,8 @@ def test_an_update_is_accepted_only_once_it_is_on_disk() -> None:
 
     assert update.status == 0
     scene.sim.run(2)
-    assert (update.status, [one.state for one in scene.owner.statuses]) == (202, [TaskState.FAILED])
+    assert update.status == 202
+    assert [one.state for one in scene.owner.statuses] == [TaskState.FAILED]
 
 
 @pytest.mark.slow

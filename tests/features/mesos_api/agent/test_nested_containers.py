@@ -65,12 +65,16 @@ def test_input_output_and_exit_status() -> None:
     scene = Scene(sleeper("t", user="nobody", rlimits=(RLimit("nofile", 9, 9),)))
     output = launch(scene)
     wait = scene.call("WAIT_CONTAINER", container_id=child(scene))
-    assert (attach(scene).status, launch(scene).status, wait.status) == (200, 409, 0)
+    assert attach(scene).status == 200
+    assert launch(scene).status == 409
+    assert wait.status == 0
 
     assert attach(scene, b"a" * 100_000, b"b", b"", last=False).status == 200
 
     assert b"".join(base64.b64decode(one["data"]["data"]) for one in output.events()) == b"a" * 100_000 + b"b"
-    assert (output.is_open, json.loads(wait.body)["wait_container"], sessions(scene)) == (False, {"exit_status": 0}, [])
+    assert output.is_open is False
+    assert json.loads(wait.body)["wait_container"] == {"exit_status": 0}
+    assert sessions(scene) == []
     calls = ("WAIT_NESTED_CONTAINER", "KILL_CONTAINER", "REMOVE_NESTED_CONTAINER", "WAIT_CONTAINER")
     assert [scene.call(kind, container_id=child(scene)).status for kind in calls] == [200, 404, 200, 404]
 
@@ -79,12 +83,14 @@ def test_a_session_ends_by_a_signal_or_with_its_connection() -> None:
     scene = Scene(sleeper("t"))
     launch(scene)
     scene.http.disconnect(launch(scene, name="left"))
-    assert (attach(scene, last=False).status, attach(scene).status) == (0, 409)
+    assert attach(scene, last=False).status == 0
+    assert attach(scene).status == 409
 
     assert [scene.call("KILL_CONTAINER", container_id=child(scene), signal=n).status for n in (999, 15)] == [400, 200]
 
     waits = [scene.call("WAIT_CONTAINER", container_id=child(scene, name)) for name in ("s", "left")]
-    assert ([json.loads(one.body)["wait_container"]["exit_status"] for one in waits], sessions(scene)) == ([15, 9], [])
+    assert [json.loads(one.body)["wait_container"]["exit_status"] for one in waits] == [15, 9]
+    assert sessions(scene) == []
 
 
 def test_a_session_that_fails_while_its_client_is_not_reading_is_ended() -> None:
@@ -95,7 +101,8 @@ def test_a_session_that_fails_while_its_client_is_not_reading_is_ended() -> None
 
     scene.http.tell(ExecResult(OperationId(""), sessions(scene)[0], error="the supervisor was killed"))
 
-    assert (scene.call("REMOVE_CONTAINER", container_id=child(scene)).status, output.is_open) == (200, False)
+    assert scene.call("REMOVE_CONTAINER", container_id=child(scene)).status == 200
+    assert output.is_open is False
 
 
 def test_only_the_owner_and_operators_start_or_use_sessions() -> None:
@@ -169,7 +176,8 @@ def test_zeromq_sessions_are_bounded_start_once_and_end_when_silent() -> None:
 
     scene.sim.world.add_host("client", principal="alice").spawn("client", Client).start()
     scene.sim.run(29)
-    assert (len(sessions(scene)), [one.reason for one in answers if isinstance(one, Refused)]) == (limit, ["full"])
+    assert len(sessions(scene)) == limit
+    assert [one.reason for one in answers if isinstance(one, Refused)] == ["full"]
     scene.sim.run(2)
     assert sessions(scene) == []
 
@@ -178,7 +186,9 @@ def test_input_streams_without_a_session_take_neither_much_memory_nor_the_room_o
     scene = Scene(sleeper("t"))
     launch(scene)
     idle = [scene.get("/api/v1", "bob", method="POST", headers=STREAMED, more=True) for _ in range(MAX_INPUTS)]
-    assert (idle[0].status, idle[-1].status, attach(scene).status) == (0, 503, 200)
+    assert idle[0].status == 0
+    assert idle[-1].status == 503
+    assert attach(scene).status == 200
 
     scene.http.tell(HttpBody(idle[0].number, b"%d\n" % (MAX_INPUT_RECORD_BYTES + 1), last=False))
 
@@ -189,13 +199,12 @@ def test_a_signal_to_a_task_ends_its_attachments_and_answers_its_waiters() -> No
     scene = Scene(sleeper("t", terminal=True), sleeper("plain"))
     output, refused = (scene.call("ATTACH_CONTAINER_OUTPUT", container_id=top(scene, name)) for name in ("t", "plain"))
     wait = scene.call("WAIT_CONTAINER", container_id=top(scene))
-    assert (refused.status, attach(scene, task="plain").status, attach(scene, b"a", b"", task="t").status) == (
-        500,
-        500,
-        200,
-    )
+    assert refused.status == 500
+    assert attach(scene, task="plain").status == 500
+    assert attach(scene, b"a", b"", task="t").status == 200
     typing = attach(scene, b"b", task="t", last=False)
-    assert (len(sessions(scene)), wait.status) == (2, 0)
+    assert len(sessions(scene)) == 2
+    assert wait.status == 0
 
     assert [scene.call("KILL_CONTAINER", container_id=top(scene), signal=n).status for n in (99, 1, 1)] == [
         400,
@@ -204,8 +213,11 @@ def test_a_signal_to_a_task_ends_its_attachments_and_answers_its_waiters() -> No
     ]
 
     assert [base64.b64decode(one["data"]["data"]) for one in output.events()] == [b"a", b"b"]
-    assert (output.is_open, typing.status, sessions(scene)) == (False, 200, [])
-    assert (json.loads(wait.body)["wait_container"], scene.owner.statuses[-1].signal) == ({"exit_status": 1}, 1)
+    assert output.is_open is False
+    assert typing.status == 200
+    assert sessions(scene) == []
+    assert json.loads(wait.body)["wait_container"] == {"exit_status": 1}
+    assert scene.owner.statuses[-1].signal == 1
 
 
 @pytest.mark.slow
@@ -219,10 +231,12 @@ def test_an_executor_with_its_token_manages_nested_containers_in_its_own_contain
 
     launches = [call("LAUNCH_NESTED_CONTAINER", who, command={"value": "cat"}) for who in ("other", "t", "t", "other")]
     assert [one.status for one in launches] == [403, 200, 202, 403]
-    assert (call("GET_FLAGS").status, launch(scene, scene.principal_of("t"), "no-token").status) == (403, 403)
+    assert call("GET_FLAGS").status == 403
+    assert launch(scene, scene.principal_of("t"), "no-token").status == 403
     wait = call("WAIT_NESTED_CONTAINER")
     scene.sim.run(31)  # longer than a session may be silent
-    assert (wait.status, call("REMOVE_NESTED_CONTAINER").status) == (0, 500)
+    assert wait.status == 0
+    assert call("REMOVE_NESTED_CONTAINER").status == 500
 
     assert scene.call("KILL_NESTED_CONTAINER", "alice", container_id=child(scene)).status == 200
 

@@ -56,7 +56,8 @@ def test_only_a_failure_ends_the_other_tasks(command: str, expected: list[str]) 
 def test_the_others_end_whenever_the_agent_crashes(events: int) -> None:
     first, failed, last = ends(group("sleep 999", "false", "sleep 999"), events)
 
-    assert (first, {failed, last} <= TERMINAL) == ("KILLED", True)
+    assert first == "KILLED"
+    assert {failed, last} <= TERMINAL
 
 
 def test_a_task_that_the_agent_drops_ends_its_group() -> None:

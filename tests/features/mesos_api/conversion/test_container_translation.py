@@ -27,7 +27,10 @@ def docker(parameters: Json, **fields: Any) -> Json:
 def test_docker_gets_all_arguments_and_the_supported_parameters() -> None:
     info = docker({"user": "7:7", "workdir": "/w", "env": "A=b=c", "read-only": "true"})
     command = command_of({"shell": False, "value": "echo", "arguments": ["a"]}, info)
-    assert (command.argv, command.user, command.cwd, command.env) == (("echo", "a"), "7:7", "/w", {"A": "b=c"})
+    assert command.argv == ("echo", "a")
+    assert command.user == "7:7"
+    assert command.cwd == "/w"
+    assert command.env == {"A": "b=c"}
     assert command.container is not None and command.container.read_only_root
 
 
@@ -51,7 +54,8 @@ def test_another_network_is_refused(info: Json) -> None:
 def test_the_scheduler_is_told_of_ignored_fields() -> None:
     client = Client().subscribe().launch(container=docker({"volume": "/:/host", "env": "A=b"}, privileged=True))
     state, message = client.all("UPDATE", "state", "message")[-1].split("|")
-    assert (state, message.partition("them: ")[2]) == ("TASK_RUNNING", "docker.privileged, docker.parameters[volume]")
+    assert state == "TASK_RUNNING"
+    assert message.partition("them: ")[2] == "docker.privileged, docker.parameters[volume]"
 
 
 def linux(**sets: list[str]) -> Json:

@@ -68,7 +68,8 @@ def test_the_life_of_a_volume_in_either_format(reserved: Json, capabilities: tup
     shrink = operation("SHRINK_VOLUME", "shrink", volume=disk(6, reserved, "data"), subtract={"value": 1})
     destroy = operation("DESTROY", "destroy", volumes=[disk(5, reserved, "any")])
     client.accept(grow, shrink, destroy, operation("UNRESERVE", "unreserve", resources=[disk(6, reserved)]))
-    assert (outcomes(client), offered_disks(client)) == (["OPERATION_FINISHED"] * 4, [])
+    assert outcomes(client) == ["OPERATION_FINISHED"] * 4
+    assert offered_disks(client) == []
 
 
 def test_an_outcome_is_repeated_and_listed_until_it_is_acknowledged_also_by_the_next_leader() -> None:
@@ -87,7 +88,8 @@ def test_an_outcome_is_repeated_and_listed_until_it_is_acknowledged_also_by_the_
     ]
 
     client.call("ACKNOWLEDGE_OPERATION_STATUS", uuid=status["uuid"]["value"], **asked[0])
-    assert (outcomes(client.wait(30)), read(client, "GET_OPERATIONS")) == ([], {})
+    assert outcomes(client.wait(30)) == []
+    assert read(client, "GET_OPERATIONS") == {}
     assert outcomes(client.call("RECONCILE_OPERATIONS", operations=asked)) == ["OPERATION_UNKNOWN"]
 
 

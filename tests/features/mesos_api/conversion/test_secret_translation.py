@@ -24,7 +24,9 @@ def converted(variables: dict[str, Any], files: dict[str, Any]) -> Command:
 def test_references_name_the_roles_secrets_and_a_value_is_a_variable() -> None:
     command = converted({"A": DB, "B": INLINE}, {"file": DB})
 
-    assert (command.env, command.secrets, command.container) == ({"B": "inline"}, ("db.password",), None)
+    assert command.env == {"B": "inline"}
+    assert command.secrets == ("db.password",)
+    assert command.container is None
     assert command.secret_uses == (SecretUse("db.password", variable="A"), SecretUse("db.password", path="file"))
     assert secret_uses_error(command) is None
 

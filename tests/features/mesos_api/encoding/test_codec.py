@@ -93,7 +93,8 @@ def test_what_cannot_be_read_is_refused_in_the_words_of_mesos(kind: str, body: o
     with pytest.raises(CallError) as caught:
         codec.read_json(kind, (body if isinstance(body, str) else json.dumps(body)).encode())
 
-    assert (caught.value.status, caught.value.text) == (400, text)
+    assert caught.value.status == 400
+    assert caught.value.text == text
 
 
 @pytest.mark.parametrize(
@@ -222,7 +223,8 @@ def test_oversized_json_is_refused(body: bytes, status: int, text: str) -> None:
     with pytest.raises(CallError) as caught:
         codec.read_json("scheduler.Call", body)
 
-    assert (caught.value.status, caught.value.text) == (status, text)
+    assert caught.value.status == status
+    assert caught.value.text == text
 
 
 def test_oversized_protobuf_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:

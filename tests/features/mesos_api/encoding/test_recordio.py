@@ -42,4 +42,5 @@ def test_a_malformed_record_is_refused_before_it_is_buffered(data: bytes, status
     with pytest.raises(CallError) as caught:
         RecordReader().feed(data)
 
-    assert (caught.value.status, caught.value.text) == (status, text)
+    assert caught.value.status == status
+    assert caught.value.text == text

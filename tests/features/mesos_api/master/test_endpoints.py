@@ -69,7 +69,8 @@ def test_credentials_are_asked_for_by_name_where_mesos_does(cluster: Cluster) ->
 def test_jsonp_accepts_only_a_function_name(cluster: Cluster) -> None:
     answer = cluster.ask("/weights?jsonp=angular.callbacks._0")
 
-    assert (answer.headers["Content-Type"], answer.text) == ("text/javascript", "angular.callbacks._0([])")
+    assert answer.headers["Content-Type"] == "text/javascript"
+    assert answer.text == "angular.callbacks._0([])"
     assert cluster.ask("/weights?jsonp=alert(1)//").status == 400
 
 
@@ -154,7 +155,8 @@ def test_weights_are_set_by_the_master_and_shown(cluster: Cluster) -> None:
     assert put(b'[{"role":"w1","weight":2.5},{"role":"w2","weight":3}]') == (200, "")
     assert cluster.ask("/weights").text == '[{"role":"w1","weight":2.5},{"role":"w2","weight":3.0}]'
     status, text = put(b'[{"role":"w1","weight":7},{"role":"w2","weight":0}]')
-    assert (status, text.partition(": ")[2]) == (400, "Invalid weight '0': Weights must be positive")
+    assert status == 400
+    assert text.partition(": ")[2] == "Invalid weight '0': Weights must be positive"
     assert '"weight":2.5' in cluster.ask("/weights").text
 
 
@@ -172,7 +174,8 @@ def test_nothing_is_told_of_a_cluster_that_nobody_leads(cluster: Cluster) -> Non
     cluster.leads = False
     cluster.gateway.feed.leader = type(cluster.gateway.feed.leader)("")
 
-    assert (cluster.ask("/state").status, cluster.ask("/state").text) == (503, "No leader elected")
+    assert cluster.ask("/state").status == 503
+    assert cluster.ask("/state").text == "No leader elected"
     assert cluster.ask("/health").status == 200
 
 
@@ -185,7 +188,8 @@ def test_an_order_is_said_again_until_a_leader_answers(cluster: Cluster) -> None
     cluster.advance(2_000)
 
     (answer,) = cluster.to_http
-    assert (answer.exchange, answer.status) == (exchange, 200)  # type: ignore[attr-defined]
+    assert answer.exchange == exchange  # type: ignore[attr-defined]
+    assert answer.status == 200  # type: ignore[attr-defined]
     assert cluster.ask("/weights").text == '[{"role":"w","weight":2.0}]'
 
 

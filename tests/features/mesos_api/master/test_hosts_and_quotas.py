@@ -43,7 +43,9 @@ def test_deactivate_drain_and_reactivate() -> None:
     assert client.all("UPDATE", "state", "source", "reason") == ["TASK_KILLED|SOURCE_EXECUTOR|REASON_AGENT_DRAINING"]
     assert [kill.grace_ms for kill in kills] == [-1, 2_000]
     (agent,) = get(client.operate("DEACTIVATE_AGENT", agent_id=agent_id), "GET_AGENTS")["agents"]
-    assert (agent["active"], agent["deactivated"], agent["drain_info"]["state"]) == (False, True, "DRAINED")
+    assert agent["active"] is False
+    assert agent["deactivated"] is True
+    assert agent["drain_info"]["state"] == "DRAINED"
     assert agent["drain_info"]["config"] == {"max_grace_period": {"nanoseconds": 2 * 10**9}, "mark_gone": False}
 
     assert client.operate("REACTIVATE_AGENT", agent_id=agent_id).all("OFFERS", "hostname") == ["host0"]
@@ -58,7 +60,8 @@ def test_a_schedule_makes_inverse_offers() -> None:
 
     assert not client.call("DECLINE_INVERSE_OFFERS", inverse_offer_ids=[inverse["id"]]).wait(3).all("INVERSE_OFFERS")
     (machine,) = get(client, "GET_MAINTENANCE_STATUS")["status"]["draining_machines"]
-    assert (machine["id"], machine["statuses"][0]["status"]) == (MACHINE, "DECLINE")
+    assert machine["id"] == MACHINE
+    assert machine["statuses"][0]["status"] == "DECLINE"
     assert len(client.wait(5).all("INVERSE_OFFERS")) == 1
 
     assert client.operate("UPDATE_MAINTENANCE_SCHEDULE", schedule={}).all("RESCIND_INVERSE_OFFER")
@@ -70,7 +73,8 @@ def test_a_machine_stays_down_over_a_failover_until_it_is_up() -> None:
     (agent,), (master,) = client.sim.agents, client.sim.masters
     assert post(client, "/maintenance/schedule", schedule(MACHINE)) == (200, "")
     assert post(client, "/machine/down", [MACHINE]) == (200, "")
-    assert (client.wait(3).all("UPDATE", "state"), agent.up) == (["TASK_KILLED"], False)
+    assert client.wait(3).all("UPDATE", "state") == ["TASK_KILLED"]
+    assert agent.up is False
 
     master.crash()
     master.start()

@@ -393,7 +393,8 @@ def test_recorded_calls_get_the_recorded_responses() -> None:
         )
         client.sim.run(0.1)
 
-        assert (answer.status, answer.body.decode()) == (call["status"], call["text"]), row
+        assert answer.status == call["status"], row
+        assert answer.body.decode() == call["text"], row
 
 
 @pytest.mark.slow

@@ -25,8 +25,12 @@ def test_gauges_follow_and_counters_stay() -> None:
 
     found = snapshot(cluster)
     assert list(found) == sorted(found)
-    assert (found["master/cpus_total"], found["master/cpus_used"], found["master/cpus_percent"]) == (4.0, 1.0, 0.25)
-    assert (found["master/tasks_running"], found["master/slaves_active"], found["master/elected"]) == (1.0, 1.0, 1.0)
+    assert found["master/cpus_total"] == 4.0
+    assert found["master/cpus_used"] == 1.0
+    assert found["master/cpus_percent"] == 0.25
+    assert found["master/tasks_running"] == 1.0
+    assert found["master/slaves_active"] == 1.0
+    assert found["master/elected"] == 1.0
     assert found[f"master/frameworks/f/{framework}/tasks/active/task_running"] == 1.0
 
     cluster.world.update(framework, agent_id, TaskState.FINISHED, number=1)
@@ -35,8 +39,11 @@ def test_gauges_follow_and_counters_stay() -> None:
     cluster.world.advance(cluster.world.settings.reregister_window_ms + 10_000)
 
     found = snapshot(cluster)
-    assert (found["master/tasks_running"], found["master/tasks_finished"]) == (0.0, 1.0)
-    assert (found["master/slaves_unreachable"], found["master/slave_removals"], found["master/cpus_total"]) == (1, 1, 0)
+    assert found["master/tasks_running"] == 0.0
+    assert found["master/tasks_finished"] == 1.0
+    assert found["master/slaves_unreachable"] == 1
+    assert found["master/slave_removals"] == 1
+    assert found["master/cpus_total"] == 0
 
 
 def test_a_gateway_that_comes_late_counts_what_is_remembered() -> None:
@@ -71,7 +78,8 @@ def test_the_leader_is_asked_for_its_counters_at_most_once_a_second() -> None:
     cluster.world.update(framework, agent_id, TaskState.RUNNING)
 
     # The writes are those of the agent, its event and the framework.
-    assert (found["master/messages_launch_tasks"], found["registrar/state_store_ms/count"]) == (1, 3)
+    assert found["master/messages_launch_tasks"] == 1
+    assert found["registrar/state_store_ms/count"] == 3
     assert snapshot(cluster)["master/messages_status_update"] == 0
     cluster.advance(1_000)
     assert 'mesos_master_messages_total{type="status_update"} 1.0' in cluster.ask("/metrics").text

@@ -54,7 +54,8 @@ def test_a_listener_is_told_everything_and_then_each_change(cluster: Cluster) ->
 
     assert cluster.call("TEARDOWN", {"framework_id": {"value": framework}}).status == 200
     ends = ["TASK_UPDATED TASK_KILLED", "FRAMEWORK_REMOVED"]
-    assert (words(cluster.told(first)), words(cluster.told(second))) == (ends, ends)
+    assert words(cluster.told(first)) == ends
+    assert words(cluster.told(second)) == ends
 
 
 def test_a_stream_lives_by_heartbeats_until_its_client_goes(cluster: Cluster) -> None:
@@ -96,11 +97,10 @@ def test_an_agent_is_marked_gone_by_the_master(cluster: Cluster) -> None:
 
     assert cluster.call("GET_AGENTS").text == '{"type":"GET_AGENTS","get_agents":{"agents":[],"recovered_agents":[]}}'
     (task,) = cluster.call("GET_TASKS").json["get_tasks"]["completed_tasks"]
-    assert (task["framework_id"]["value"], task["state"]) == (framework, "TASK_GONE_BY_OPERATOR")
-    assert (task["statuses"][-1]["source"], task["statuses"][-1]["reason"]) == (
-        "SOURCE_MASTER",
-        "REASON_AGENT_REMOVED_BY_OPERATOR",
-    )
+    assert task["framework_id"]["value"] == framework
+    assert task["state"] == "TASK_GONE_BY_OPERATOR"
+    assert task["statuses"][-1]["source"] == "SOURCE_MASTER"
+    assert task["statuses"][-1]["reason"] == "REASON_AGENT_REMOVED_BY_OPERATOR"
 
 
 @pytest.mark.parametrize(

@@ -91,10 +91,14 @@ def test_a_driver_is_registered_offered_and_told(bench: DriverBench) -> None:
     ids = {field: status[field] for field in ("agent_id", "task_id")}
     assert bench.call("ACKNOWLEDGE", **ids, uuid=told["update"]["uuid"]) == 202
 
-    assert (name, offers_name) == ("FrameworkRegisteredMessage", "ResourceOffersMessage")
+    assert name == "FrameworkRegisteredMessage"
+    assert offers_name == "ResourceOffersMessage"
     assert registered["framework_id"] == {"value": FRAMEWORK}
-    assert (offers["pids"], offers["offers"][0]["hostname"]) == (["slave(1)@10.0.0.7:5051"], "h")
-    assert (update_name, status["state"], told["pid"]) == ("StatusUpdateMessage", "TASK_FAILED", offers["pids"][0])
+    assert offers["pids"] == ["slave(1)@10.0.0.7:5051"]
+    assert offers["offers"][0]["hostname"] == "h"
+    assert update_name == "StatusUpdateMessage"
+    assert status["state"] == "TASK_FAILED"
+    assert told["pid"] == offers["pids"][0]
     bench.fire("native-framework-1", "flush")
     assert [message.update_id for _, message in bench.take(Acknowledge)] == ["t.0:1"]
 

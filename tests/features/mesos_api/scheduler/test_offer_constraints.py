@@ -36,7 +36,8 @@ MET, UNMET = on("os", "exists"), on("os", "not_exists")
 )
 def test_an_agent_must_meet_one_whole_group(groups: list[list[Json]], offers: int) -> None:
     client = subscribed(*groups)
-    assert (len(client.all("SUBSCRIBED")), len(client.all("OFFERS"))) == (1, offers)
+    assert len(client.all("SUBSCRIBED")) == 1
+    assert len(client.all("OFFERS")) == offers
 
 
 def test_an_excluded_agent_is_offered_as_soon_as_the_constraints_are_lifted() -> None:

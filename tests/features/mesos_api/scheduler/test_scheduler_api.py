@@ -87,7 +87,8 @@ def test_a_refused_subscription_is_a_stream_with_one_event(bench: Bench, info: d
     bench.request({"type": "SUBSCRIBE", "subscribe": {"framework_info": INFO | info}})
 
     ((_, response),) = bench.take(HttpResponse)
-    assert (response.status, response.more) == (200, True)
+    assert response.status == 200
+    assert response.more is True
     assert bench.events() == [{"type": "ERROR", "error": {"message": text}}]
 
 
@@ -129,10 +130,13 @@ def test_an_offer_is_told_accepted_and_launched_upon(bench: Bench) -> None:
     assert bench.call(stream_id, "ACCEPT", offer_ids=[told["id"]], operations=[launch]) == 202
     ((_, accept),) = bench.take(Accept)
     (launched,) = accept.operations[0].tasks
-    assert (launched.task_id, launched.resources, launched.command.argv) == ("t", offer().resources, ("true",))
+    assert launched.task_id == "t"
+    assert launched.resources == offer().resources
+    assert launched.command.argv == ("true",)
     (refused,) = bench.events()
     status = refused["update"]["status"]
-    assert (status["state"], status["reason"]) == ("TASK_ERROR", "REASON_TASK_INVALID")
+    assert status["state"] == "TASK_ERROR"
+    assert status["reason"] == "REASON_TASK_INVALID"
     assert status["message"] == "Task uses invalid agent other while agent c-S0 is expected"
 
 
@@ -224,4 +228,5 @@ def test_only_a_preempted_task_has_the_reason_container_preempted(
     bench.give(name, replace(killed, status=replace(killed.status, killed_by=killed_by)))
 
     [status] = [event["update"]["status"] for event in bench.events()]
-    assert (status["state"], status.get("reason")) == ("TASK_KILLED", reason)
+    assert status["state"] == "TASK_KILLED"
+    assert status.get("reason") == reason

@@ -64,7 +64,8 @@ def test_messages_arrive_in_order_and_the_end_of_the_connection_is_told() -> Non
     assert rest == b""
     assert first.startswith(b"POST /driver/mesos.internal.Some HTTP/1.1\r\n")
     assert b"\r\nLibprocess-From: master@127.0.0.1:5050\r\n" in first
-    assert (second[-6:], third[-7:]) == (b"1\r\nx\r\n", b"2\r\nxx\r\n")
+    assert second[-6:] == b"1\r\nx\r\n"
+    assert third[-7:] == b"2\r\nxx\r\n"
 
 
 def test_a_peer_that_cannot_be_reached_is_gone() -> None:

@@ -30,8 +30,10 @@ def test_above_the_limit_of_its_address_a_connection_has_one_attempt_until_the_n
 
     assert [attempt(flooding) for _ in range(MAX_ATTEMPTS + 1)] == [202] * MAX_ATTEMPTS + [403]
     assert resets() == [False] * MAX_ATTEMPTS
-    assert [attempt(honest), attempt(honest)] == [202, 403]
+    assert attempt(honest) == 202
+    assert attempt(honest) == 403
     assert resets()[MAX_ATTEMPTS:] == [True]
-    assert [attempt(elsewhere), attempt(elsewhere)] == [202, 202]
+    assert attempt(elsewhere) == 202
+    assert attempt(elsewhere) == 202
     server._review()
     assert attempt(flooding) == 202

@@ -36,7 +36,8 @@ def test_a_folder_keeps_its_contents_modes_and_times(tmp_path: Path) -> None:
 
     ended = sftp(tmp_path, "put -rp sent there", "get -rp there back")
 
-    assert (ended.returncode, ended.stderr) == (0, "")
+    assert ended.returncode == 0
+    assert ended.stderr == ""
     assert contents(tmp_path / "back") == contents(tmp_path / "sent")
 
 
@@ -60,4 +61,5 @@ def test_a_failure_is_reported_and_the_server_goes_on(tmp_path: Path, line: str)
     ended = sftp(tmp_path, f"-{line}", "ls -l")
 
     assert ended.stderr
-    assert (ended.returncode, ended.stdout.count("-rw")) == (0, 2)
+    assert ended.returncode == 0
+    assert ended.stdout.count("-rw") == 2

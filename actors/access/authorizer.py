@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import get_args
 
 import msgspec
 
+from ...protocol import instructions
 from ...protocol.audit import MAX_ITEMS, order_text, teams_text
 from ...protocol.ids import Address, Principal, node_of
 from ...protocol.messages.access import ApplyTeams, ChangeAccess
@@ -31,12 +33,8 @@ MAX_PARSED_BYTES = 64 << 10
 """The verb of a longer instruction is not looked up."""
 MAX_NAME_CHARS = 64
 """A job's name in an audit line is cut to this length."""
-CONTROL_VERBS = (
-    *("show", "scale", "restart", "retry", "rollback", "remove"),
-    *("cancel", "requeue", "update", "trigger", "suspend", "resume"),
-)
-"""The instructions that start or stop only what the owner has specified."""
-LEAVER_VERBS = ("show", "remove")
+CONTROL_VERBS = tuple(kind.verb() for kind in get_args(instructions.Control))
+LEAVER_VERBS = (instructions.Show.verb(), instructions.Remove.verb())
 """What remains for the owner of a service or cron job who has lost its role."""
 
 
@@ -50,7 +48,7 @@ class _Verb(msgspec.Struct):
 
 def is_read(instruction: Instruct) -> bool:
     """Whether the instruction only asks a built-in scheduler for its state."""
-    return instruction.data == b'{"do": "show"}'
+    return instruction.data == instructions.SHOW
 
 
 def is_open_to_leaver(instruction: Instruct) -> bool:

@@ -12,7 +12,7 @@ import msgspec
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, role_error
-from ...protocol.messages.clients import TimeRequest
+from ...protocol.messages.clients import Needs, TimeRequest
 from ...protocol.messages.quotas import UpdateTimeLimit
 from ...protocol.messages.registry import Committed, PutTimeLimit, TimeLimitsRecord
 from ...protocol.senders import Sender
@@ -98,6 +98,8 @@ def _judge_request(view: View, match: Mapping[str, str], after: int) -> Iterable
     needs = request.needs
     needs = msgspec.structs.replace(needs, role=cluster.access.resolve_role(view.viewer.principal, needs.role))
     framework = cluster.frameworks.get(request.framework_id) if view.viewer.sees(request.framework_id) else None
+    if framework is not None and framework.job is None and framework.demands:
+        needs = Needs.of(framework.demands[0])  # the asker cannot know what a `run` needs
     if framework is not None and framework.info.roles:
         needs = msgspec.structs.replace(needs, role=framework.info.roles[0])
     is_visible = framework is not None or cluster.access.may_see_role(view.viewer.principal, needs.role)

@@ -48,12 +48,14 @@ def stop(
     cluster: Connection = CLUSTER,
 ) -> None:
     """End an actor for good, and delete its persisted state. To restart it instead, `kill` its task."""
+    from ...features.user_actors.frames import Stop
+
     found = [row["framework_id"] for row in _actors(cluster, namespace) if row["name"] == name]
     if not found:
         raise NotFound(f"there is no actor {name!r}; see: mesos-actor actors list")
     if len(found) > 1:
         raise InvalidInput(f"several namespaces have an actor {name!r}; give --namespace one of {', '.join(found)}")
-    jobs.instruct(cluster, found[0], {"do": "stop", "token": new_id(), "names": [name], "keep_state": keep_state})
+    jobs.instruct(cluster, found[0], Stop(new_id(), (name,), keep_state=keep_state))
     print(f"{name}: stops")
 
 

@@ -10,6 +10,7 @@ from typer import Argument
 from ...features.job_client.shell import jobs
 from ...features.jobs.shell.names import find_live_job
 from ...features.jobs.summary import RESTORE_ADVICE
+from ...protocol import instructions
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.scheduler import Teardown
@@ -80,13 +81,13 @@ def list_jobs(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 @listing
 def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """List the runs of a cron job, including skipped and missed ones. JOB is a number for wait, tasks and logs."""
-    job = _instruct(name, "show", cluster)
+    job = _instruct(name, instructions.Show(), cluster)
     print_rows(job["runs"], RUNS, as_json, f"no runs yet; next: {job['next'] or job['state']}")
 
 
 def trigger(name: Name, cluster: Connection = CLUSTER) -> None:
     """Start a run now, even if the cron job is suspended. Exits with status 1 if the overlap policy skips the run."""
-    run = _instruct(name, "trigger", cluster)["runs"][-1]
+    run = _instruct(name, instructions.Trigger(), cluster)["runs"][-1]
     if run["outcome"].startswith("skipped"):
         fail(f"{name}: run {run['run']} {run['outcome']}")
     print(f"{name}: run {run['run']} triggered")
@@ -94,13 +95,13 @@ def trigger(name: Name, cluster: Connection = CLUSTER) -> None:
 
 def suspend(name: Name, cluster: Connection = CLUSTER) -> None:
     """Start no scheduled runs until `cron resume`. Active runs continue."""
-    _instruct(name, "suspend", cluster)
+    _instruct(name, instructions.Suspend(), cluster)
     print(f"{name}: suspended")
 
 
 def resume(name: Name, cluster: Connection = CLUSTER) -> None:
     """Follow the schedule again. Times that passed during the suspension are not run."""
-    job = _instruct(name, "resume", cluster)
+    job = _instruct(name, instructions.Resume(), cluster)
     if job["state"] == HELD_BY_RESTORE:
         raise InvalidInput(f"{name} is still {RESTORE_ADVICE}")
     print(f"{name}: next run at {job['next']}")
@@ -116,8 +117,8 @@ def _id_of(cluster: Connection, name: str) -> str:
     return str(cluster.ask(lambda client: find_live_job(client, name, "cron"))["framework_id"])
 
 
-def _instruct(name: str, verb: str, cluster: Connection) -> Row:
-    return jobs.instruct(cluster, _id_of(cluster, name), {"do": verb})
+def _instruct(name: str, instruction: instructions.AnyInstruction, cluster: Connection) -> Row:
+    return jobs.instruct(cluster, _id_of(cluster, name), instruction)
 
 
 cron = Subcommands(

@@ -20,6 +20,7 @@ from ...features.job_client.shell.rollouts import (
     why_blocked,
 )
 from ...features.jobs.summary import instance_of, state_of
+from ...protocol import instructions
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import id_number
 from ...runtime.connection import Connection
@@ -152,7 +153,7 @@ def scale(
 ) -> None:
     """Change the number of a service's copies. Running copies are not replaced."""
     job = the_service(cluster, name)
-    instruct_service(cluster, job, {"do": "scale", "instances": instances})
+    instruct_service(cluster, job, instructions.Scale(instances))
     print(printable(f"{job['name']}: {instances} wanted"))
 
 
@@ -169,13 +170,13 @@ def retire(
     found = the_service(cluster, job or service_name)
     if service_name == str(found["number"]):
         task = found["name"] + task.removeprefix(service_name)
-    shown = instruct_service(cluster, found, {"do": "retire", "copy": task})
+    shown = instruct_service(cluster, found, instructions.Retire(task))
     print(printable(f"{shown['name']}: {task} retires; {shown['instances']} wanted"))
 
 
 def restart(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
     """Replace every copy by a new copy of the same version, as an update does."""
-    _change(cluster, name, "restart", wait)
+    _change(cluster, name, instructions.Restart(), wait)
 
 
 def retry(
@@ -188,29 +189,29 @@ def retry(
 
     A service whose only volume was lost waits for this command too. Restore the volume first, or give --empty.
     """
-    _change(cluster, name, "retry", wait, empty=empty)
+    _change(cluster, name, instructions.Retry(empty), wait)
 
 
 def promote(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
     """Let an update go on past its canaries, which must be healthy."""
-    _change(cluster, name, "promote", wait)
+    _change(cluster, name, instructions.Promote(), wait)
 
 
 def pause(name: Name, cluster: Connection = CLUSTER) -> None:
     """Hold an update until `resume`. If the new copies fail meanwhile, the update still rolls back."""
-    instruct_service(cluster, the_service(cluster, name), {"do": "pause"})
+    instruct_service(cluster, the_service(cluster, name), instructions.Pause())
     print(f"{name}: the update is paused")
 
 
 def resume(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
     """Let a paused update go on."""
-    _change(cluster, name, "resume", wait)
+    _change(cluster, name, instructions.Resume(), wait)
 
 
 @listing
 def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """List a service's last ten versions, with the outcome and the changed keys of each version."""
-    versions = instruct_service(cluster, the_service(cluster, name), {"do": "history"})["versions"]
+    versions = instruct_service(cluster, the_service(cluster, name), instructions.History())["versions"]
     print_rows(versions, VERSIONS, as_json, "no versions")
 
 
@@ -223,12 +224,12 @@ def rollback(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Go back to the last good version, copy by copy and without canaries. The number of copies stays as it is."""
-    _change(cluster, name, "rollback", wait, to=to)
+    _change(cluster, name, instructions.Rollback(to), wait)
 
 
-def _change(cluster: Connection, name: str, what: str, wait: bool, **more: object) -> None:
-    shown = instruct_service(cluster, the_service(cluster, name), {"do": what, **more})
-    print(f"{name}: {what}, to run version {shown['version']}", flush=True)
+def _change(cluster: Connection, name: str, instruction: instructions.AnyInstruction, wait: bool) -> None:
+    shown = instruct_service(cluster, the_service(cluster, name), instruction)
+    print(f"{name}: {instruction.verb()}, to run version {shown['version']}", flush=True)
     tell_if_scaled_to_zero(name, shown)
     if wait:
         wait_until_updated(cluster, name, WantedVersion(shown["framework_id"], shown["version"]))
@@ -240,7 +241,7 @@ def remove(
 ) -> None:
     """End services and all their copies. Their volumes stay until `volume destroy`."""
     for name, found in {name: the_service(cluster, name) for name in names}.items():
-        instruct_service(cluster, found, {"do": "remove"})
+        instruct_service(cluster, found, instructions.Remove())
         print(f"{name}: being removed")
 
 

@@ -22,6 +22,7 @@ from ...features.jobs.summary import (
     state_of,
     submitted_kind,
 )
+from ...protocol import instructions
 from ...protocol.messages.clients import KillByOperator, ReleaseRestored
 from ...protocol.task_state import HELD_BY_RESTORE
 from ...runtime.client import Client
@@ -32,7 +33,6 @@ from .options import CLUSTER, OfJob, number_option, seconds_option
 from .output import fail, note, printable
 
 if TYPE_CHECKING:
-    from ...protocol.rows import JsonObject
     from ...protocol.rows.jobs import JobRow
 
 
@@ -90,19 +90,19 @@ def _cancel_instance(cluster: Connection, target: JobTarget) -> None:
         )
     told = {"cancelling": "is ended for good", "cancelled": "is not run any more"}
     for attempt in live_attempts(cluster, job):
-        shown = instruct(cluster, attempt["framework_id"], {"do": "cancel", "task": target.part})
+        shown = instruct(cluster, attempt["framework_id"], instructions.Cancel(target.part))
         if shown["state"] in told:
             print(printable(f"{label(attempt)}: {shown['instance']} {told[shown['state']]}"))
             return
     print(printable(f"{label(job)}: {instance_of(target.part)} has ended already"))
 
 
-Batches = Annotated[list[str], Argument(metavar="JOB…", help="Names, numbers or ids of submitted batches.")]
+Batches = Annotated[list[str], Argument(metavar="JOB…", help="Names, numbers or ids of batches.")]
 
 
 def hold(names: Batches, cluster: Connection = CLUSTER) -> None:
     """Let batches start no more tasks until `release`. Running tasks go on; `requeue` then stops them too."""
-    _update(cluster, names, {"hold": True}, "held")
+    _update(cluster, names, instructions.Update(hold=True), "held")
 
 
 def release(
@@ -128,7 +128,7 @@ def release(
 
     still_held = []
     for job in _whole_batches(cluster, names, "released"):
-        instruct(cluster, job["framework_id"], {"do": "update", "hold": False})
+        instruct(cluster, job["framework_id"], instructions.Update(hold=False))
         if job.get("paused") == HELD_BY_RESTORE:
             still_held.append(f"{label(job)} is still {RESTORE_ADVICE}")
         else:
@@ -164,22 +164,18 @@ def update(
     ] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Change submitted batches, with all their groups. --nice and --top stop nothing that runs; --priority may."""
-    changes = {
-        "time_limit": time_limit,
-        "priority": priority,
-        "nice": nice,
-        "max_running": max_running,
-        "start_at": None if start_at is None else unix_time_s(start_at, "--start-at"),
-    }
-    given = {key: value for key, value in changes.items() if value is not None}
-    if not (given or top):
+    """Change batches, with all their groups, or a `run`. --nice and --top stop nothing that runs; --priority may."""
+    start_s = None if start_at is None else unix_time_s(start_at, "--start-at")
+    order = instructions.Update(
+        start_at=start_s, priority=priority, nice=nice, time_limit=time_limit, max_running=max_running
+    )
+    if not (order.changes() or top):
         raise BadParameter("say what to change: --time-limit, --priority, --nice, --top, --max-running or --start-at")
     if top and nice is not None:
         raise BadParameter("--top chooses the nice value; give only one of --top and --nice")
 
-    if given:
-        _update(cluster, names, given, "updated")
+    if order.changes():
+        _update(cluster, names, order, "updated")
     if top:
         jobs = _whole_batches(cluster, names, "moved")
         cluster.ask(lambda client: move_to_top(client, [job["framework_id"] for job in jobs]))
@@ -199,7 +195,7 @@ def requeue(
         if not tasks:
             note(f"mesos-actor: {label(target.job)} runs no such task; another attempt of the job does")
             continue
-        instruct(cluster, target.job["framework_id"], {"do": "requeue", "tasks": tasks})
+        instruct(cluster, target.job["framework_id"], instructions.Requeue(tuple(tasks)))
         print(printable(f"{target.part or label(target.job)} is requeued"))
 
 
@@ -215,9 +211,13 @@ def _check_time_limit(cluster: Connection, job: JobRow, text: str) -> None:
     from ...protocol.messages.clients import Needs, TimeRequest
     from ...protocol.resources.bundle import Resources
 
-    # A task that needs nothing finds out whether there are limits at all, without reading the definition.
     limit_ms = duration_ms(text, "time_limit")
     request = TimeRequest(Needs(Role(job["roles"][0]), Resources()), limit_ms, framework_id=job["framework_id"])
+    if not submitted_kind(job):  # a `run` stores no definition, so the leader judges by its demand
+        cluster.ask(partial(ask_time_limit, request=request))
+        return
+
+    # A task that needs nothing finds out whether there are limits at all, without reading the definition.
     if cluster.ask(partial(ask_time_limit, request=replace(request, limit_ms=1))) is None:
         return
 
@@ -227,11 +227,11 @@ def _check_time_limit(cluster: Connection, job: JobRow, text: str) -> None:
         cluster.ask(partial(ask_time_limit, request=replace(request, needs=needs)))
 
 
-def _update(cluster: Connection, names: list[str], changes: JsonObject, told: str) -> None:
+def _update(cluster: Connection, names: list[str], order: instructions.Update, told: str) -> None:
     for job in _whole_batches(cluster, names, told):
-        if "time_limit" in changes and "job" in job:
-            _check_time_limit(cluster, job, changes["time_limit"])
-        instruct(cluster, job["framework_id"], {"do": "update", **changes})
+        if order.time_limit is not None:
+            _check_time_limit(cluster, job, str(order.time_limit))
+        instruct(cluster, job["framework_id"], order)
         print(printable(f"{label(job)} is {told}"))
 
 
@@ -251,9 +251,12 @@ def _batches(cluster: Connection, names: list[str]) -> list[JobTarget]:
 
     for job, _ in targets:
         if has_ended(job):
-            fail(f"{label(job)} has ended; see: mesos-actor submit --again {job['number']}", Exit.WRONG_USE)
-        if submitted_kind(job) != "batch":
-            fail(f"{label(job)} is not a batch that `submit` has started; see: mesos-actor jobs", Exit.WRONG_USE)
+            command = "submit --again" if submitted_kind(job) else "show"
+            fail(f"{label(job)} has ended; see: mesos-actor {command} {job['number']}", Exit.WRONG_USE)
+        if (submitted_kind(job) or kind_of(job)) != "batch":
+            fail(
+                f"{label(job)} is not a batch that `submit` or `run` has started; see: mesos-actor jobs", Exit.WRONG_USE
+            )
     return targets
 
 

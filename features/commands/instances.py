@@ -10,6 +10,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from ...protocol import instructions
+from ...protocol.errors import InvalidInput
 from ...protocol.messages.containers import STREAMS, FileData
 from ...protocol.messages.values import Offer, Status, Task
 from ...protocol.ownership import EVICTORS
@@ -224,6 +226,18 @@ class InstanceScheduler(AttendedEngine):
             self.hurry()
             self._abort("cancelled: interrupted")
         self._proceed()
+
+    def _execute(self, order: instructions.AnyInstruction) -> bytes:
+        is_postponed = isinstance(order, instructions.Update) and (order.hold is not None or order.start_at is not None)
+        if is_postponed or isinstance(order, instructions.Requeue):
+            raise InvalidInput(
+                f"{self.name} runs in the foreground of `mesos-actor run`, so it cannot be held, released, requeued or "
+                "given a start time; for those, start the work with: mesos-actor submit"
+            )
+
+        reply = super()._execute(order)
+        self.task_spec = self.group.spec
+        return reply
 
     def on_expired(self) -> None:
         self.has_expired = True

@@ -1,8 +1,7 @@
 """The built-in cron scheduler: a framework that launches no tasks, and submits a batch for each run.
 
 A run is persisted before its batch is submitted. The submission's operation id contains the run's number, so a repeated
-submission creates no second batch. Instructions are JSON objects: `{"do": "apply", "spec": {…}}`, and `{"do": …}` with
-`trigger`, `suspend`, `resume` or `show`.
+submission creates no second batch.
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from ...actors.framework import Framework
+from ...protocol import instructions
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, OperationId
 from ...protocol.messages.clients import QueryResult
@@ -334,28 +334,28 @@ class Cron(Framework):
 
     def on_instruction(self, instruction: Instruction) -> None:
         try:
-            self._execute(json.loads(instruction.data))
+            self._execute(instructions.decode(instruction.data))
         except (ValueError, RecursionError, InvalidInput) as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
         else:
             self.answer(instruction, data=json.dumps(self.show()).encode())
             self._poll()
 
-    def _execute(self, instruction: object) -> None:
+    def _execute(self, instruction: instructions.AnyInstruction) -> None:
         match instruction:
-            case {"do": "apply", "spec": data}:
+            case instructions.Apply(data):
                 self._apply(cron_spec(data))
-            case {"do": "trigger"}:
+            case instructions.Trigger():
                 self._add_run(int(self.now_s), manual=True)
-            case {"do": "suspend" | "resume" as verb}:
-                suspends = verb == "suspend"
+            case instructions.Suspend() | instructions.Resume():
+                suspends = isinstance(instruction, instructions.Suspend)
                 if self.cursor.suspended != suspends:
                     self.cursor.suspended = suspends
                     self._advance_cursor()  # the times in between were not missed
-            case {"do": "show"}:
+            case instructions.Show():
                 pass
             case _:
-                raise InvalidInput("do: a cron job takes the instructions apply, trigger, suspend, resume and show")
+                raise InvalidInput("a cron job takes the instructions apply, trigger, suspend, resume and show")
 
     def _apply(self, spec: CronSpec) -> None:
         if spec.name != self.name:

@@ -8,11 +8,12 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Annotated, Literal
+from typing import Annotated, Literal, get_args
 
 import msgspec
 
 from ...actors.actor import Context
+from ...protocol import instructions
 from ...protocol.ids import AgentId, FrameworkId, OperationId, TaskId
 from ...protocol.messages.bounds import MAX_ID_CHARS
 from ...protocol.messages.clients import Instruct, KillByOperator, Order
@@ -53,6 +54,7 @@ class Action(msgspec.Struct, forbid_unknown_fields=True):
 
 
 _REQUIRED = {"kill": "task", "cancel": "task", "scale": "instances", "rollback": "version"}
+_INSTRUCTIONS = {kind.verb(): kind for kind in get_args(instructions.Control)}
 
 
 class Actions:
@@ -134,7 +136,9 @@ def order_of(action: Action) -> Order:
             return KillByOperator(_UNSET, TaskId(action.task or ""), framework_id)
         case "teardown":
             return Teardown(framework_id, _UNSET, "cancelled")
+        case "cancel":
+            return Instruct(_UNSET, framework_id, instructions.encode(instructions.Cancel(action.task or "")))
+        case "scale":
+            return Instruct(_UNSET, framework_id, instructions.encode(instructions.Scale(action.instances or 0)))
         case _:
-            names = {"cancel": ("task",), "scale": ("instances",)}.get(action.do, ())
-            fields = {name: getattr(action, name) for name in names}
-            return Instruct(_UNSET, framework_id, msgspec.json.encode({"do": action.do, **fields}))
+            return Instruct(_UNSET, framework_id, instructions.encode(_INSTRUCTIONS[action.do]()))

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context
 from ...actors.composition import timer
+from ...protocol import instructions
 from ...protocol.curves import Curve
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, local
@@ -56,7 +57,6 @@ REPORTS = local("reports")
 PIECE_BYTES = 256 << 10
 MAX_ROWS = {"queue": 200, "timeline": 48, "shares": 500, "pools/list": 50}
 """The queries that the leader answers as the reader may see them, and how many rows a page shows."""
-_SHOW = b'{"do": "show"}'
 _NOT_KEPT = "The cluster has not kept the job's definition. Each task shows its command."
 _LISTS = {"jobs": listings.list_jobs, "tasks": listings.list_tasks}
 
@@ -158,7 +158,7 @@ class Reads:
             raise CallError(400, f"what: {what!r} is nothing that the page reads")
         if (kind := kind_of(job)) == "batch":
             return _Question(leader, ReadJob(UNSET, job_id), _submitted)
-        return _Question(leader, Instruct(UNSET, job_id, _SHOW), partial(_shown, kind))
+        return _Question(leader, Instruct(UNSET, job_id, instructions.SHOW), partial(_shown, kind))
 
     def handle_answer(self, ctx: Context, sender: Address, message: Message) -> bool:
         """Respond if `message` is the answer to a read, and return whether it is."""

@@ -14,6 +14,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from ...protocol import instructions
 from ...protocol.environment import MPI
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, TaskId, id_number
@@ -353,15 +354,13 @@ class SlurmJob(Batch):
 
         return [(offer, [_with_nodes(launch, offer, gang_nodes) for launch in launches]) for offer, launches in parts]
 
-    def _execute(self, order: Any) -> bytes:
-        """Also `{"do": "cancel", "array": "1-3,7"}`."""
-        match order:
-            case {"do": "cancel", "array": str(text)}:
-                indexes = set(parse_indexes(tuple(text.split(",")), "array"))
-                self.state.cancel_all(indexes.intersection(self.request.indexes()))
-                return b"{}"
-            case _:
-                return super()._execute(order)
+    def _execute(self, order: instructions.AnyInstruction) -> bytes:
+        if not (isinstance(order, instructions.Cancel) and order.array):
+            return super()._execute(order)
+
+        indexes = set(parse_indexes(tuple(order.array.split(",")), "array"))
+        self.state.cancel_all(indexes.intersection(self.request.indexes()))
+        return b"{}"
 
 
 def _node_of(offer: Offer, task: Task) -> tuple[str, int]:

@@ -11,6 +11,7 @@ import msgspec
 
 from ...actors.constraints import first_unmet, parse_constraint, with_constraints
 from ...actors.framework import Framework
+from ...protocol import instructions
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
 from ...protocol.message_sizes import MAX_TASKS_BYTES
@@ -46,7 +47,7 @@ MAX_SHAPES = 20
 """Limit on the kinds of waiting actors that are declared as demand."""
 _PATIENCE = "patience/"
 """Followed by a task's id: the timer that ends the wait for its unreachable host."""
-_ORDERS = msgspec.json.Decoder(frames.Order | frames.Show)
+_ORDERS = msgspec.json.Decoder(frames.Order | instructions.Show)
 _FROM_WORKER = msgspec.msgpack.Decoder(frames.FromWorker)
 
 
@@ -96,7 +97,7 @@ class ActorSupervisor(Framework):
     def on_instruction(self, instruction: Instruction) -> None:
         try:
             order = _ORDERS.decode(instruction.data)
-            if isinstance(order, frames.Show):
+            if isinstance(order, instructions.Show):  # an `ActorInfo` has no key, so whoever may read the job may ask
                 actors = [location.info for location in self.directory.locate(self.directory.entries)]
                 self.answer(instruction, data=msgspec.json.encode({"name": self.name, "actors": actors}))
                 return

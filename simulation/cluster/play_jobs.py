@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any
 
 from ...features.jobs.batch.scheduler import Batch
 from ...features.jobs.hosting.runner import make_scheduler
@@ -14,6 +12,7 @@ from ...features.jobs.service.scheduler import Service
 from ...features.jobs.shell.cron_schedule import CronSchedule
 from ...features.jobs.specs.jobs import batch_spec
 from ...features.jobs.specs.services import service_spec
+from ...protocol import instructions
 from ...protocol.environment import TASK_ID
 from ...protocol.errors import ConfigError
 from ...protocol.ids import FrameworkId, OperationId
@@ -90,7 +89,7 @@ class Jobs:
             if job.step.kind == "cron":
                 self._ask(job, lambda operation_id, job_id: Teardown(job_id, operation_id, "removed"))
             else:
-                self._order(job, {"do": "remove"})
+                self._order(job, instructions.Remove())
 
     def _run(self, step: workload.RunJob) -> None:
         job = PlayedJob(step)
@@ -124,16 +123,18 @@ class Jobs:
         submission = Submission(step.kind, file)
         return submission.message(operation_id, make_scheduler(CronSchedule, submission))
 
-    def _order(self, job: PlayedJob, order: dict[str, Any]) -> None:
+    def _order(self, job: PlayedJob, order: instructions.AnyInstruction) -> None:
         task_id = next((launch.env[TASK_ID] for _, launch in self._running(job)), "")
-        targets: dict[str, Any] = {
-            "requeue": {"tasks": [task_id]},
-            "cancel": {"task": task_id},
-            "retire": {"copy": task_id.rpartition(".")[0]},
-        }
-        if order["do"] in targets and not task_id:
-            return
-        data = json.dumps(targets.get(order["do"], {}) | order).encode()
+        match order:
+            case instructions.Requeue() | instructions.Cancel() | instructions.Retire() if not task_id:
+                return
+            case instructions.Requeue(tasks=()):
+                order = instructions.Requeue((task_id,))
+            case instructions.Cancel(task=""):
+                order = instructions.Cancel(task_id)
+            case instructions.Retire(copy=""):
+                order = instructions.Retire(task_id.rpartition(".")[0])
+        data = instructions.encode(order)
         self._ask(job, lambda operation_id, job_id: Instruct(operation_id, job_id, data))
 
     def _ask(self, job: PlayedJob, make: Callable[[OperationId, FrameworkId], Message]) -> None:

@@ -11,6 +11,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from ...protocol import instructions
 from ...protocol.ids import Role
 from ...protocol.messages.jobs import JobKind
 from ...protocol.messages.quotas import Quota
@@ -51,11 +52,12 @@ class OrderJob(Step, frozen=True):
     Args:
         at_us: When, in microseconds since the start.
         job: The name in the file of an earlier `RunJob`. Without such a job, nothing happens.
-        order: Such as `{"do": "scale", "instances": 3}`. Orders for one task get the job's first that runs.
+        order: Such as `Scale(3)` of `mesos_actor.protocol.instructions`. An order for one task that names none gets
+            the job's first that runs.
     """
 
     job: str
-    order: dict[str, Any]
+    order: instructions.AnyInstruction
 
 
 class CancelJob(Step, frozen=True):

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
 from ...features.jobs.specs.definition import secrets_of
+from ...protocol import instructions
 from ..cluster import workload
 from ..cluster.workload import AnyStep, RunJob
 from ..judge.files import seconds
@@ -43,7 +44,7 @@ def plan_calm_day(files: Sequence[File], machines: Sequence[Machine], task_s: fl
         work += (workload.SetSecret(0, file.get("role", "*"), name) for name in sorted(secrets_of(job.kind, job.file)))
         work.append(job)
         if job.kind == "cron":  # its schedule may have no time within the day
-            work.append(workload.OrderJob(SERVICES_UP_US, file["name"], {"do": "trigger"}))
+            work.append(workload.OrderJob(SERVICES_UP_US, file["name"], instructions.Trigger()))
 
     shape = ClusterShape(masters=1, agents=0, machines=tuple(machines))
     return Trial(shape=shape, bad_us=LENGTH_S * SECOND_US, work=tuple(work), cancels_jobs=True)

@@ -14,6 +14,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
+from ...protocol import instructions
 from ..cluster import workload
 from ..cluster.workload import AnyStep, OrderJob, RunJob
 from ..runs.trial import ClusterShape, Machine, Trial
@@ -38,7 +39,16 @@ SHORT_RETENTION_SHARE = 0.25
 RANDOM_KINDS = ("crash", "stop", "cut", "isolate", "stall", "break", "pause", "full", "stuck", "sync", "launch")
 """A lost message is left to the storms: the cluster has a quarter of an hour to notice one."""
 PORTABLE_FEATURES = {"time limits", "priorities", "preemptible", "order", "failures", "indexes", "services", "checks"}
-SERVICE_ORDERS = ("restart", "rollback", "retire", "retry", "promote", "pause")
+SERVICE_ORDERS: tuple[instructions.AnyInstruction, ...] = (
+    instructions.Restart(),
+    instructions.Rollback(),
+    instructions.Retire(),
+    instructions.Retry(),
+    instructions.Promote(),
+    instructions.Pause(),
+    instructions.Remove(),
+)
+CRON_ORDERS = (instructions.Trigger(), instructions.Suspend(), instructions.Resume())
 
 
 def draw_day(seed: int) -> Trial:
@@ -236,43 +246,46 @@ def draw_orders(dice: Dice, jobs: list[RunJob], start_us: int) -> Iterator[AnySt
         for order in _ORDERS[step.kind](dice, step.file, start_us // SECOND_US):
             yield OrderJob(draw_time_us(dice, from_s, from_s + BUSY_S + 30), name, order)
         if step.file.get("hold") and dice.rng.random() < 0.8:
-            yield OrderJob(draw_time_us(dice, from_s, from_s + 50), name, {"do": "update", "hold": False})
+            yield OrderJob(draw_time_us(dice, from_s, from_s + 50), name, instructions.Update(hold=False))
         if dice.has("orders", 0.12):
             yield workload.CancelJob(draw_time_us(dice, from_s, from_s + 50), name)
         if dice.rng.random() < (0.35 if step.kind == "service" else 0.04):
             yield workload.CrashTask(draw_time_us(dice, from_s + 10, from_s + 70), name)
 
 
-def _orders_for_batch(dice: Dice, _file: job_files.File, start_s: int) -> Iterator[job_files.File]:
+def _orders_for_batch(dice: Dice, _file: job_files.File, start_s: int) -> Iterator[instructions.AnyInstruction]:
     if dice.has("orders", 0.35):
-        changes: tuple[job_files.File, ...] = (
-            {"hold": True},
-            {"priority": 2},
-            {"nice": -9},
-            {"time_limit": dice.one_of(20, 200)},
+        orders: tuple[instructions.AnyInstruction, ...] = (
+            instructions.Requeue(),
+            instructions.Cancel(),
+            instructions.Update(hold=True),
+            instructions.Update(priority=2),
+            instructions.Update(nice=-9),
+            instructions.Update(time_limit=dice.one_of(20, 200)),
+            instructions.Update(max_running=1),
+            instructions.Update(start_at=START_US // SECOND_US + start_s + 150),
         )
-        changes += ({"max_running": 1}, {"start_at": START_US // SECOND_US + start_s + 150})
-        yield dice.one_of({"do": "requeue"}, {"do": "cancel"}, *({"do": "update", **change} for change in changes))
+        yield dice.one_of(*orders)
 
 
-def _orders_for_service(dice: Dice, file: job_files.File, start_s: int) -> Iterator[job_files.File]:
+def _orders_for_service(dice: Dice, file: job_files.File, start_s: int) -> Iterator[instructions.AnyInstruction]:
     if dice.has("updates", 0.6):
         good = job_files.command(job_files.ENDLESS_S + 10 + start_s)  # a version of this shift's own
         command = job_files.command(0.1, 1) if dice.rng.random() < 0.3 else good
-        yield {"do": "apply", "spec": file | {"command": command}}
+        yield instructions.Apply(file | {"command": command})
     if "instances" in file and dice.has("orders", 0.4):
-        yield {"do": "scale", "instances": dice.one_of(0, 1, 2, 4)}
+        yield instructions.Scale(dice.one_of(0, 1, 2, 4))
     if dice.has("orders", 0.4):
-        verb = dice.one_of(*SERVICE_ORDERS, "remove")
-        yield {"do": verb}
-        if verb == "pause":
-            yield {"do": "resume"}
+        order = dice.one_of(*SERVICE_ORDERS)
+        yield order
+        if isinstance(order, instructions.Pause):
+            yield instructions.Resume()
 
 
-def _orders_for_cron(dice: Dice, file: job_files.File, _start_s: int) -> Iterator[job_files.File]:
+def _orders_for_cron(dice: Dice, file: job_files.File, _start_s: int) -> Iterator[instructions.AnyInstruction]:
     if dice.has("updates", 0.5):
-        yield {"do": "apply", "spec": file | {"task": [file["task"][0] | {"command": job_files.command(5)}]}}
-    yield from ({"do": verb} for verb in ("trigger", "suspend", "resume") if dice.rng.random() < 0.3)
+        yield instructions.Apply(file | {"task": [file["task"][0] | {"command": job_files.command(5)}]})
+    yield from (order for order in CRON_ORDERS if dice.rng.random() < 0.3)
 
 
 _ORDERS = {"batch": _orders_for_batch, "service": _orders_for_service, "cron": _orders_for_cron}

@@ -10,6 +10,7 @@ import random
 from collections.abc import Iterator
 
 from ...actors.actor import SECOND_US
+from ...protocol import instructions
 from ..cluster import workload
 from ..cluster.workload import AnyStep, RunJob
 from ..runs.trial import ClusterShape, Machine, Trial
@@ -119,7 +120,7 @@ def _draw_work(dice: Dice, hosts: int) -> Iterator[AnyStep]:
 
     if rng.random() < 0.6:
         update = service | File(command=job_files.command(job_files.ENDLESS_S + 1))
-        yield workload.OrderJob(LATE_S * SECOND_US, "service", File(do="apply", spec=update))
+        yield workload.OrderJob(LATE_S * SECOND_US, "service", instructions.Apply(update))
     elif rng.random() < 0.5:
         yield workload.DrainAgent(LATE_S * SECOND_US, rng.randrange(hosts), 30 * SECOND_US)
 

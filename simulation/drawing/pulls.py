@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
+from ...protocol import instructions
 from ..cluster import workload
 from ..cluster.workload import AnyStep
 from ..runs.trial import Trial
@@ -55,4 +56,4 @@ def _draw_jobs(rng: random.Random, from_us: int, outage_s: int) -> Iterator[AnyS
 
     update = File(start_within=DEADLINE, order=rng.choice(("start-first", "stop-first")))
     changes = File(container=draw_image("", "", "-damaged"), update=update)
-    yield workload.OrderJob(from_us + 20 * SECOND_US, "pulled", File(do="apply", spec=service | changes))
+    yield workload.OrderJob(from_us + 20 * SECOND_US, "pulled", instructions.Apply(service | changes))

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from ...actors.actor import SECOND_US
+from ...protocol import instructions
 from ..cluster import workload
 from ..cluster.clients import PACE_US, PATIENCE_US
 from ..cluster.workload import AnyStep, RunJob, sleepers
@@ -91,7 +92,7 @@ def draw_updates(rng: random.Random, work: Iterable[AnyStep], within_us: int) ->
             assert isinstance(step, RunJob)
             at_us = rng.randrange(step.at_us, max(within_us, step.at_us + 1))
             command = ["exit", "1"] if rng.random() < 0.5 else ["sleep", str(100_001 + at_us)]
-            order = {"do": "apply", "spec": step.file | {"command": command}}
+            order = instructions.Apply(step.file | {"command": command})
             steps.append(workload.OrderJob(at_us, step.file["name"], order))
     return steps
 

@@ -5,7 +5,6 @@ So the judge sees a job however it has come: by a step of a workload, from a tes
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
@@ -18,6 +17,7 @@ from ...features.jobs.hosting.submission import read_state
 from ...features.jobs.service.scheduler import Service
 from ...features.jobs.summary import CRON_LABEL
 from ...features.pools.survey import describe_host
+from ...protocol import instructions
 from ...protocol.errors import InvalidInput
 from ...protocol.messages.access import ApplyTeams, PutSecret, RemoveSecret, Teams
 from ...protocol.messages.base import Message
@@ -317,22 +317,23 @@ class Orders:
     def _note_instruction(self, job: JobTrace, text: bytes, request: _Request) -> None:
         data = self._data[job]
         try:
-            match json.loads(text):
-                case {"do": "apply", "spec": dict(spec)}:
+            order = instructions.decode(text)
+            match order:
+                case instructions.Apply(spec):
                     kept: dict[str, Any] = {"instances": data["instances"]} if "instances" in data else {}
                     self._add_version(job, request, kept | spec)
-                case {"do": "scale", "instances": instances}:
+                case instructions.Scale(instances):
                     self._add_version(job, request, data | {"instances": instances})
-                case {"do": "update", **changes} if "task" in data:
+                case instructions.Update() if "task" in data:
+                    changes = order.changes()
                     of_groups = {key: changes.pop(key) for key in OF_GROUPS if key in changes}
                     groups = [group | of_groups for group in data["task"]]
-                    of_batch = {str(key): value for key, value in changes.items()}
-                    self._add_version(job, request, data | of_batch | {"task": groups})
-                case {"do": "cancel"}:
+                    self._add_version(job, request, data | changes | {"task": groups})
+                case instructions.Cancel():
                     self._add_order(job, request, "cancel-task")
-                case {"do": str(verb)} if verb not in ("show", "plan", "history"):
-                    self._add_order(job, request, verb)
-        except (ValueError, msgspec.MsgspecError):
+                case _ if not isinstance(order, instructions.Show | instructions.Plan | instructions.History):
+                    self._add_order(job, request, order.verb())
+        except (InvalidInput, ValueError, msgspec.MsgspecError):
             return  # the job's scheduler refuses it too
 
     def _add_version(self, job: JobTrace, request: _Request, data: dict[str, Any]) -> None:

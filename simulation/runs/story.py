@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from ...actors.actor import SECOND_US
+from ...protocol import instructions
 from ..cluster import workload
 from ..cluster.cluster import SimCluster
 from ..cluster.workload import AnyStep
@@ -105,13 +106,14 @@ def _text_of(step: AnyStep, files: dict[str, dict[str, Any]]) -> str:
             return f"{step.user or 'the operator'} {'runs' if step.attached else 'applies'} {step.file['name']}.toml"
         case workload.ApplyPool():
             return f"the operator applies {step.file['name']}.toml"
-        case workload.OrderJob(order={"do": "apply", "spec": spec}):
+        case workload.OrderJob(order=instructions.Apply(spec)):
             first = files.get(step.job, {})
             changes = (f"{key} = {_inline(value)}" for key, value in spec.items() if first.get(key) != value)
             return f"{step.job} is applied again, with {', '.join(changes) or 'the same keys'}"
         case workload.OrderJob():
-            keys = ", ".join(f"{key} = {_inline(value)}" for key, value in step.order.items() if key != "do")
-            return f"{step.job} gets the order {step.order['do']} {keys}".strip()
+            given = msgspec.to_builtins(step.order)
+            keys = ", ".join(f"{key} = {_inline(value)}" for key, value in given.items() if key != "do")
+            return f"{step.job} gets the order {step.order.verb()} {keys}".strip()
         case workload.DrainAgent(evicts=True, deadline_ms=0, force=False):
             return f"agent{step.agent} is drained for {step.lasts_us / SECOND_US:g} s"
         case workload.CancelJob():

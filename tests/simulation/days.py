@@ -6,6 +6,7 @@ from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
+from mesos_actor.protocol import instructions
 from mesos_actor.protocol.ids import Address, OperationId, Role, Term
 from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.raft import ChangeMasters
@@ -66,8 +67,8 @@ def a_service_gets_a_broken_version() -> None:
     sim = cluster(agents=2)
     second_us = 1_000_000
     file = {"name": "web", "command": ["sleep", "100000"], "instances": 3, "cpus": 0.5, "mem": 32}
-    broken = workload.OrderJob(10 * second_us, "web", {"do": "apply", "spec": file | {"command": ["exit", "1"]}})
-    well = workload.OrderJob(30 * second_us, "web", {"do": "apply", "spec": file | {"command": ["sleep", "100001"]}})
+    broken = workload.OrderJob(10 * second_us, "web", instructions.Apply(file | {"command": ["exit", "1"]}))
+    well = workload.OrderJob(30 * second_us, "web", instructions.Apply(file | {"command": ["sleep", "100001"]}))
     sim.play([workload.RunJob(0, file, "ann"), broken, well])
     sim.run(60)
     sim.check()

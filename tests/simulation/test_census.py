@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
+from mesos_actor.protocol import instructions
 from mesos_actor.raft.node_settings import NodeSettings
 from mesos_actor.runtime.actor_system import Cell
 from mesos_actor.simulation.world.kernel import WorldSettings
@@ -78,7 +79,7 @@ def round_of_work(number: int) -> Iterator[workload.AnyStep]:
         yield workload.RunJob(at_us, {"name": f"b{user}", "role": f"team{user}/x", "task": [group]}, f"user{user}")
         yield workload.RunJob(at_us, task(f"s{user}", "sleep 9999", role=f"team{user}", ports=1), f"user{user}")
         yield workload.CancelJob(at_us + 20 * SECOND_US, f"s{user}")
-        yield workload.OrderJob(at_us, "web", {"do": "apply", "spec": web(user + 1)})
+        yield workload.OrderJob(at_us, "web", instructions.Apply(web(user + 1)))
 
 
 def is_counted(kind: type) -> bool:

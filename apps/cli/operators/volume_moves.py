@@ -10,6 +10,7 @@ from ....actors.constraints import Site, check_move_target
 from ....features.job_client.shell import jobs
 from ....features.jobs.specs.services import ServiceSpec
 from ....features.jobs.summary import submitted_kind
+from ....protocol import instructions
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.operations import MoveVolume
 from ....protocol.resources.bundle import MIB, Resources, port_resources, total
@@ -50,7 +51,7 @@ def _find_services(cluster: Connection, volume: Row) -> list[Row]:
 
     live = (row for row in rows if row["state"] != "removed")
     service_ids = {row["framework_id"] for row in live if submitted_kind(row) == "service"}
-    return [jobs.instruct(cluster, framework_id, {"do": "show"}) for framework_id in sorted(service_ids)]
+    return [jobs.instruct(cluster, framework_id, instructions.Show()) for framework_id in sorted(service_ids)]
 
 
 def _shape_of(service: Row) -> Resources:

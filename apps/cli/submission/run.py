@@ -121,6 +121,8 @@ class Foreground(InstanceScheduler):
         self.progress_line = contextlib.ExitStack()
         self._activity = Activity("")
         self._has_launched = False
+        #: Whether the run subscribes anew only to tell the master its new priority, which is no loss of contact.
+        self._is_resubscribing = False
         self._told_s = 0.0
         self._told_reason = ""
         #: For each instance whose output is not complete: its files by name, and its tasks whose output was shown.
@@ -161,8 +163,9 @@ class Foreground(InstanceScheduler):
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.cancel_timer(NO_MASTER)
-        if self.session:
+        if self.session and not self._is_resubscribing:
             _tell("connected again")
+        self._is_resubscribing = False
         self._activity.text = "waiting for a host with room"
         self.set_timer(NOTHING_FITS, NOTHING_FITS_S)
         super().on_registered(framework_id)
@@ -222,7 +225,14 @@ class Foreground(InstanceScheduler):
         if row["reason"] in ("resources", "priority", "quota"):  # the queue does not say which resource is short
             self._suggest_less_memory()
 
+    def update_info(self) -> None:
+        self._is_resubscribing = True
+        super().update_info()
+
     def on_disconnected(self) -> None:
+        if self._is_resubscribing:
+            return
+
         running = len(self.state.running)
         if running > 1:
             situation = f"{running} tasks run on"

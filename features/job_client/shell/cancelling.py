@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from ....protocol import instructions
 from ....protocol.errors import InvalidInput, NotFound, Unavailable
 from ....protocol.messages.scheduler import Teardown
 from ....protocol.task_state import CANCELLED
@@ -36,7 +37,7 @@ def cancel_job(cluster: Connection, job: JobRow) -> None:
     if kind_of(job) == "service" and job["state"] == "active":
         # Its scheduler takes the copies out of service first. If it will not or cannot, the leader ends them.
         with contextlib.suppress(InvalidInput, Unavailable):
-            instruct(cluster, job["framework_id"], {"do": "remove"})
+            instruct(cluster, job["framework_id"], instructions.Remove())
             return
     _tear_down(cluster, job)
     if kind_of(job) != "cron":

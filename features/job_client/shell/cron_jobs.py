@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from ....protocol import instructions
 from ....runtime.connection import Connection
 from ...jobs.hosting.submission import Submission
 from ...jobs.shell.cron_schedule import CronSchedule
@@ -44,8 +45,8 @@ def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> Applied:
 
     for job in jobs.cron_jobs(cluster, spec.name):
         if job["name"] == spec.name and jobs.is_in_team(job, spec.role) and job.get("job", {}).get("complete"):
-            before = jobs.instruct(cluster, job["framework_id"], {"do": "show"})
-            after = jobs.instruct(cluster, job["framework_id"], {"do": "apply", "spec": data})
+            before = jobs.instruct(cluster, job["framework_id"], instructions.Show())
+            after = jobs.instruct(cluster, job["framework_id"], instructions.Apply(data))
             jobs.take_over(cluster, job)
             return jobs.changed("cron", job, before["spec"], after["spec"])
 

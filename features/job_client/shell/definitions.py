@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from ....protocol import instructions
 from ....protocol.errors import InvalidInput, NotFound
 from ....runtime.connection import Connection
 from ...jobs.batch.scheduler import with_changes
@@ -38,7 +39,7 @@ def read_definition(cluster: Connection, job: JobRow) -> bytes:
     if has_ended(job):
         spec = _last_spec(*_read_log(cluster, job))
     else:
-        spec = jobs.instruct(cluster, job["framework_id"], {"do": "show"})["spec"]
+        spec = jobs.instruct(cluster, job["framework_id"], instructions.Show())["spec"]
     return definition_text(kind, spec, is_whole=True).encode()
 
 

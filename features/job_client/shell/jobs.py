@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 
+from ....protocol import instructions
 from ....protocol.environment import FRAMEWORK_ID
 from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.ids import FrameworkId, id_number, qualified_name
@@ -111,7 +112,7 @@ def submit(
     message = submission.message(operation_id or client.new_id(), scheduler, kept=kept)
     job, exists = cluster.ask(lambda opened: _submit(opened, message))
     if exists and submission.kind != "batch":
-        instruct(cluster, job, {"do": "apply", "spec": submission.spec})
+        instruct(cluster, job, instructions.Apply(submission.spec))
     return job
 
 
@@ -158,14 +159,14 @@ def is_starting(framework: JobRow) -> bool:
     return framework["state"] == "disconnected" and bool(framework.get("job", {}).get("complete"))
 
 
-def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]) -> JsonObject:
+def instruct(cluster: Connection, framework_id: str, instruction: msgspec.Struct) -> JsonObject:
     """Send an instruction and return the answer, waiting for a scheduler that is being restarted. Raises InvalidInput
     if the instruction is refused, Unavailable if no scheduler answers."""
     with activity(f"waiting for the scheduler of job {id_number(framework_id)}"):
         return cluster.ask(lambda opened: _instruct(opened, framework_id, instruction))
 
 
-async def _instruct(opened: client.Client, framework_id: str, instruction: dict[str, Any]) -> JsonObject:
+async def _instruct(opened: client.Client, framework_id: str, instruction: msgspec.Struct) -> JsonObject:
     from ...jobs.shell import orders
 
     data = await orders.instruct(opened, framework_id, instruction)
@@ -202,7 +203,7 @@ async def _describe(opened: client.Client, framework: JobRow) -> JsonObject:
     if framework["state"] != "active" and (not is_starting(framework) or framework.get("job", {}).get("problem")):
         return known | {"away": away_text(framework)}
     try:
-        return await _instruct(opened, name, {"do": "show"})
+        return await _instruct(opened, name, instructions.Show())
     except (InvalidInput, Unavailable) as error:  # another principal's job, or one that has just ended
         return known | {"away": f"{framework['name']}: {error}"}
 

@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ....protocol import instructions
 from ....protocol.durations import duration_ms
 from ....protocol.errors import MesosActorError
 from ....protocol.ids import id_number
@@ -44,7 +45,7 @@ def the_service(cluster: Connection, name: str) -> JobRow:
     return cluster.ask(lambda client: find_live_job(client, name, "service"))
 
 
-def instruct_service(cluster: Connection, framework: JobRow, wanted: dict[str, Any]) -> dict[str, Any]:
+def instruct_service(cluster: Connection, framework: JobRow, wanted: instructions.AnyInstruction) -> dict[str, Any]:
     """Send an instruction to a service and return its resulting state."""
     if framework["state"] != "active" and "job" not in framework:
         raise MesosActorError(
@@ -170,7 +171,7 @@ def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) ->
     progress_due_s = since_s + PROGRESS_S / 2
     with activity(f"waiting for {name}") as shown:
         while True:
-            row = instruct_service(cluster, the_service(cluster, framework_id), {"do": "show", "brief": True})
+            row = instruct_service(cluster, the_service(cluster, framework_id), instructions.Show(brief=True))
             update = row["update"]
             if row["version"] != version:
                 other = f"{name}: version {row['version']} was asked for meanwhile, in place of {version}"

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from ....actors.problems.problem import counted, named
+from ....protocol import instructions
 from ....protocol.errors import InvalidInput, Unavailable
 from ....runtime.connection import Connection
 from ....runtime.progress import tell
@@ -114,8 +115,8 @@ def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> tuple[Applied, 
     if running := _running(cluster, spec):
         try:
             job = the_only(spec.name, running)
-            before = instruct_service(cluster, job, {"do": "show", "brief": True})
-            shown = instruct_service(cluster, job, {"do": "apply", "spec": data})
+            before = instruct_service(cluster, job, instructions.Show(brief=True))
+            shown = instruct_service(cluster, job, instructions.Apply(data))
             jobs.take_over(cluster, job)
             tell_if_scaled_to_zero(spec.name, shown)
             applied = jobs.changed("service", job, before["spec"], shown["spec"])
@@ -149,7 +150,7 @@ def _plan_lines(cluster: Connection, spec: ServiceSpec, data: Any) -> Iterator[s
         yield f"{spec.name}: would be created, with {copies}"
         return
 
-    plan = instruct_service(cluster, the_only(spec.name, running), {"do": "plan", "spec": data})
+    plan = instruct_service(cluster, the_only(spec.name, running), instructions.Plan(data))
     yield f"{spec.name}: would run version {plan['version']}" + ("" if plan["changes"] else "; the file is unchanged")
     for key, *values in plan["changes"]:
         yield f"  {key}: " + " -> ".join("(not set)" if value is None else json.dumps(value) for value in values)

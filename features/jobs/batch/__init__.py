@@ -1,7 +1,7 @@
 """Batches, and the engine that runs their commands and those of `run` and `Commands`.
 
-scheduler     a submitted batch: its restart, holds, changes, and the batches that it waits for
-engine        the framework: offers, launches, updates, kills and the declared demand
+scheduler     a submitted batch: its restart, holds, and the batches that it waits for
+engine        the framework: offers, launches, updates, kills, changes and the declared demand
 observer      how a program follows the instances, and has its say in retries
 state         places instances on offers, and applies the ends of their attempts
 order         dependencies among groups, cancellations, and the outcome

@@ -19,16 +19,18 @@ from msgspec.structs import replace
 
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
+from ....protocol import instructions
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, Role, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
 from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.scheduler import Instruction
-from ....protocol.messages.values import Demand, Launch, Offer, Status
+from ....protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
+from ....protocol.priorities import NICE_LABEL
 from ....protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
 from ..placement import HostPorts
-from ..specs.jobs import BatchSpec
+from ..specs.jobs import BatchSpec, TaskSpec
 from ..specs.sidecars import launches
 from .group import BatchGroup
 from .pending import PendingQueue
@@ -51,6 +53,9 @@ PATIENCE = "patience/"
 LATE_RANKS_S = 300.0
 """When all hosts of a gang were unreachable and one has returned, the others have this long. They have it again after a
 change of leader."""
+LIMITS = "limits"
+REPEAT_LIMITS_S = 10.0
+"""The interval at which a changed time limit is sent again to the tasks that were launched before the change."""
 
 
 class Engine(Framework):
@@ -80,6 +85,8 @@ class Engine(Framework):
         self._needs_revive = False
         #: While the batch is paced, how much of its launch window it has asked for and not used; otherwise None.
         self._asked_window: int | None = None
+        #: The tasks that may have been launched with another time limit than their group has now.
+        self._outdated: list[TaskId] = []
         self._host_ports = HostPorts()
         self._has_fixed_ports = any(group.fixed_ports() for group in spec.task)
 
@@ -91,8 +98,15 @@ class Engine(Framework):
     def _make_state(self, kept: Mapping[str, bytes]) -> BatchState:
         return BatchState(self.spec, kept)
 
+    def info(self) -> FrameworkInfo:
+        info = super().info()
+        if not self.spec.nice:
+            return info
+        return replace(info, labels=info.labels | {NICE_LABEL: str(self.spec.nice)})
+
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.state.framework_id = framework_id
+        self._send_time_limits()
         self._declared = None
         for task_id in self.state.running:  # its host may have returned unheard; the reconciliation tells
             self.state.take_back(task_id)
@@ -101,6 +115,9 @@ class Engine(Framework):
     def on_timer(self, name: str) -> None:
         if name == DECLARE:
             self._declare_demand()
+            return
+        if name == LIMITS:
+            self._send_time_limits()
             return
         if name == PACED:
             self._asked_window = None
@@ -356,7 +373,7 @@ class Engine(Framework):
 
     def on_instruction(self, instruction: Instruction) -> None:
         try:
-            data = self._execute(json.loads(instruction.data))
+            data = self._execute(instructions.decode(instruction.data))
         except (ValueError, RecursionError, InvalidInput) as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
             return
@@ -365,16 +382,46 @@ class Engine(Framework):
         self.answer(instruction, data=data)
         self._proceed()
 
-    def _execute(self, order: Any) -> bytes:
-        """Carry out `{"do": "cancel", "task": ID}`, and return the reply. Repeating an order changes nothing."""
+    def _execute(self, order: instructions.AnyInstruction) -> bytes:
+        """Carry out an instruction, and return the reply. Repeating one changes nothing. Raises InvalidInput."""
         match order:
-            case {"do": "cancel", "task": str(task_id)}:
+            case instructions.Cancel(task_id, array=""):
                 return self._cancel(find_instance(self.state, TaskId(task_id)))
+            case instructions.Update():
+                self._apply_update(order)
+                return b"{}"
             case _:
-                raise InvalidInput(
-                    "a batch takes the instruction cancel with the id of a task; "
-                    "a submitted one also requeue and update"
-                )
+                raise InvalidInput("a batch takes the instructions cancel with the id of a task, requeue and update")
+
+    def _apply_update(self, update: instructions.Update) -> None:
+        spec = changed_spec(self.spec, update.changes())
+        spec.check()
+
+        is_reordered = (spec.priority, spec.nice) != (self.priority, self.spec.nice)
+        self.spec = spec
+        self._declared = None
+        for group_spec in spec.task:
+            self._change_group(group_spec)
+
+        if update.time_limit is not None:
+            self._outdated = list(self.state.running)
+            self._send_time_limits()
+        if is_reordered:
+            self.priority = spec.priority
+            self.update_info()
+
+    def _change_group(self, spec: TaskSpec) -> None:
+        group = self.state.groups[spec.name]
+        group.spec = spec
+        group.forget("limit_ms")
+        if group.opened and not group.result:
+            self.state.pending.update(group)
+
+    def _send_time_limits(self) -> None:
+        self._outdated = [task_id for task_id in self._outdated if task_id in self.state.running]
+        if self._outdated:
+            self.set_time_limits({task_id: self.state.group_of(task_id).limit_ms for task_id in self._outdated})
+            self.set_timer(LIMITS, REPEAT_LIMITS_S)
 
     def _cancel(self, instance: Instance) -> bytes:
         self.state.cancel(instance)
@@ -383,6 +430,22 @@ class Engine(Framework):
         cancelled = f"the gang {name}" if self.state.groups[name].spec.gang else f"{name}.{index}"
         record = self.state.instances.get(instance)
         return json.dumps({"instance": cancelled, "state": record.state if record else "in another attempt"}).encode()
+
+
+def split_changes(changes: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the changed keys of a batch, and those of each of its groups."""
+    of_batch = dict(changes)
+    of_groups: dict[str, Any] = {key: of_batch.pop(key) for key in ("time_limit", "max_running") if key in of_batch}
+    return of_batch, of_groups
+
+
+def changed_spec(spec: BatchSpec, changes: Mapping[str, Any]) -> BatchSpec:
+    """Return the spec with the changes of `update`, unchecked."""
+    if not changes:
+        return spec
+    of_batch, of_groups = split_changes(changes)
+    groups = tuple(replace(group, **of_groups) for group in spec.task)
+    return replace(spec, task=groups, **of_batch)
 
 
 def _at_most(demand: Demand, count: int) -> Demand:

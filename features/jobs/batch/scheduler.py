@@ -10,22 +10,20 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
+from ....protocol import instructions
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, TaskId, id_number
 from ....protocol.messages.bounds import MAX_FEW
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.jobs import Restore
-from ....protocol.messages.values import Demand, FrameworkInfo, Status
-from ....protocol.priorities import NICE_LABEL
+from ....protocol.messages.values import Demand, Status
 from ....protocol.task_state import CANCELLED, HELD_BY_RESTORE, TaskState
-from ..specs.conversion import convert
-from ..specs.fields import Duration
-from ..specs.jobs import BatchSpec, TaskSpec
+from ..specs.jobs import BatchSpec
 from ..summary import is_over
 from . import mounts
 from .attempts import AttemptEnd
-from .engine import Engine
+from .engine import Engine, changed_spec, split_changes
 from .group import BatchGroup
 from .order import UNSEEN
 from .records import CHANGES
@@ -45,41 +43,16 @@ VOLUMES = "volumes"
 START = "start"
 MAX_START_TIMER_S = 3_600
 """A later start time is waited for in steps."""
-LIMITS = "limits"
-REPEAT_LIMITS_S = 10.0
-"""The interval at which a changed time limit is sent again to the tasks that were launched before the change."""
-
-
-class Changes(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """The keys of a submitted batch that can be changed; None: unchanged. The last two apply to all its groups."""
-
-    hold: bool | None = None
-    start_at: int | None = None
-    priority: int | None = None
-    nice: int | None = None
-    time_limit: Duration | None = None
-    max_running: int | None = None
 
 
 def with_changes(spec: dict[str, Any], kept: Mapping[str, bytes]) -> dict[str, Any]:
     """Return a batch's spec, as parsed TOML or JSON, with the changes in its scheduler's records."""
-    of_batch, of_groups = _read_changes(kept)
+    of_batch, of_groups = split_changes(_read_changes(kept))
     return {**spec, **of_batch, "task": [group | of_groups for group in spec["task"]]}
 
 
-def _changed_spec(spec: BatchSpec, kept: Mapping[str, bytes]) -> BatchSpec:
-    if CHANGES not in kept:
-        return spec
-    of_batch, of_groups = _read_changes(kept)
-    groups = tuple(replace(group, **of_groups) for group in spec.task)
-    return replace(spec, task=groups, **of_batch)
-
-
-def _read_changes(kept: Mapping[str, bytes]) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the changed keys of the batch, and those of each of its groups."""
-    of_batch = json.loads(kept.get(CHANGES, b"{}"))
-    of_groups = {key: of_batch.pop(key) for key in ("time_limit", "max_running") if key in of_batch}
-    return of_batch, of_groups
+def _read_changes(kept: Mapping[str, bytes]) -> dict[str, Any]:
+    return msgspec.json.decode(kept.get(CHANGES, b"{}"), type=dict[str, Any])
 
 
 class Batch(Engine):
@@ -92,22 +65,15 @@ class Batch(Engine):
     def __init__(self, spec: BatchSpec) -> None:
         super().__init__(spec)
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
-        #: The tasks that may have been launched with another time limit than their group has now.
-        self._outdated: list[TaskId] = []
         #: Each mounted volume -> its agent; empty while that is not known.
         self._homes = dict.fromkeys(spec.mounted_volumes(), "")
         self._homes_last_round: dict[str, str] = {}
         #: Set by whoever has read the log, before the start.
         self.restore = Restore()
 
-    def info(self) -> FrameworkInfo:
-        info = super().info()
-        if not self.spec.nice:
-            return info
-        return replace(info, labels=info.labels | {NICE_LABEL: str(self.spec.nice)})
-
     def on_start(self) -> None:
-        self.spec = _changed_spec(self.spec, self.kept)
+        changes = _read_changes(self.kept)
+        self.spec = changed_spec(self.spec, changes)
         homes = mounts.read_homes(self.kept)
         if homes is not None:
             self._homes = homes.agents
@@ -115,8 +81,7 @@ class Batch(Engine):
 
         self.priority = self.spec.priority
         self.state = self._make_state(self.kept)
-        _, of_groups = _read_changes(self.kept)
-        if "time_limit" in of_groups:
+        if "time_limit" in changes:
             self._outdated = list(self.state.running)
         if OUTCOME in self.kept:
             self.state.outcome = self.kept[OUTCOME].decode()
@@ -139,7 +104,6 @@ class Batch(Engine):
 
         if self.state.running:
             self.reconcile(dict(self.state.launched()))
-        self._send_time_limits()
         super().on_registered(framework_id)
         self._ask_about_volumes()
         self._ask_about_others()
@@ -150,8 +114,6 @@ class Batch(Engine):
         elif name == VOLUMES:
             self._follow_moves()
             self._ask_about_volumes()
-        elif name == LIMITS:
-            self._send_time_limits()
         elif name == START:
             self._update_pause()
             self._proceed()
@@ -344,48 +306,15 @@ class Batch(Engine):
 
     # -- operators --------------------------------------------------------------------------------------------------
 
-    def _execute(self, order: Any) -> bytes:
-        """Also `{"do": "requeue", "tasks": [ID]}`, and `{"do": "update", …}` with keys of `Changes`."""
-        match order:
-            case {"do": "requeue", "tasks": [*task_ids]}:
-                for task_id in task_ids:
-                    self.state.requeue(TaskId(str(task_id)))
-            case {"do": "update", **changes}:
-                self._apply_changes(convert(changes, Changes))
-            case _:
-                return super()._execute(order)
+    def _execute(self, order: instructions.AnyInstruction) -> bytes:
+        if not isinstance(order, instructions.Requeue):
+            return super()._execute(order)
+
+        for task_id in order.tasks:
+            self.state.requeue(TaskId(task_id))
         return b"{}"
 
-    def _apply_changes(self, changes: Changes) -> None:
-        earlier = json.loads(self.kept.get(CHANGES, b"{}"))
-        record = json.dumps(earlier | msgspec.to_builtins(changes)).encode()
-        spec = _changed_spec(self.spec, {CHANGES: record})
-        spec.check()
-
-        is_reordered = (spec.priority, spec.nice) != (self.priority, self.spec.nice)
-        self.persist(CHANGES, record)
-        self.spec = spec
-        self._declared = None
-        for group_spec in spec.task:
-            self._change_group(group_spec)
-
-        if changes.time_limit is not None:
-            self._outdated = list(self.state.running)
-            self._send_time_limits()
-        if is_reordered:
-            self.priority = spec.priority
-            self.update_info()
+    def _apply_update(self, update: instructions.Update) -> None:
+        super()._apply_update(update)
+        self.persist(CHANGES, json.dumps(_read_changes(self.kept) | update.changes()).encode())
         self._update_pause()
-
-    def _change_group(self, spec: TaskSpec) -> None:
-        group = self.state.groups[spec.name]
-        group.spec = spec
-        group.forget("limit_ms")
-        if group.opened and not group.result:
-            self.state.pending.update(group)
-
-    def _send_time_limits(self) -> None:
-        self._outdated = [task_id for task_id in self._outdated if task_id in self.state.running]
-        if self._outdated:
-            self.set_time_limits({task_id: self.state.group_of(task_id).limit_ms for task_id in self._outdated})
-            self.set_timer(LIMITS, REPEAT_LIMITS_S)

@@ -18,6 +18,7 @@ from ....actors.actor import SECOND_US, Actor, Context, Effect, Persist, Send, S
 from ....actors.framework import Framework
 from ....actors.framework_parts.driver import FrameworkActor
 from ....actors.framework_parts.subscription import SUBSCRIPTION
+from ....protocol import instructions
 from ....protocol.backoff import Backoff
 from ....protocol.errors import MesosActorError, Unavailable
 from ....protocol.ids import Address, FrameworkId, Node, OperationId
@@ -240,7 +241,6 @@ INSTRUCTIONS = "instructions"
 """The key of the ids of the latest instructions that changed the state. A client repeats an instruction after a change
 of leader, and a repeated rollback would undo the first."""
 MAX_INSTRUCTIONS = 16
-SHOW = b'{"do": "show"}'
 REPORT_DELAY_US = SECOND_US
 """Events within this time share one report of the job's progress."""
 REPORT_AGAIN_US = 10 * SECOND_US
@@ -378,7 +378,7 @@ class HostedScheduler(Actor):
 
     def _instruct(self, ctx: Context, driver: FrameworkActor, message: Instruction) -> None:
         if message.operation_id in self._instructions:
-            message = replace(message, data=SHOW)  # a repetition is answered, but not carried out again
+            message = replace(message, data=instructions.SHOW)  # a repetition is answered, but not carried out again
         driver.on_message(ctx, self._master, message)
         # The instructions of a batch are idempotent, and those for actors have tokens of their own.
         if self._submission.kind in ("service", "cron") and any(isinstance(effect, Persist) for effect in ctx.effects):

@@ -1,9 +1,6 @@
 """The built-in service scheduler: an ordinary framework that keeps N copies of one task running.
 
-It takes instructions from operators as JSON objects: `{"do": "apply", "spec": {…}}`, `{"do": "scale", "instances": N}`,
-`{"do": "retire", "copy": "web.2"}`, `{"do": "rollback", "to": N}`, and `{"do": …}` with `rollback`, `restart`, `retry`,
-`promote`, `pause`, `resume`, `remove` or `show`. Each reply has the service's resulting state; with `"brief": true`,
-without the settled copies. The questions `{"do": "plan", "spec": {…}}` and `{"do": "history"}` have their own replies.
+It answers an instruction with the service's resulting state. Only `Plan` and `History` have replies of their own.
 """
 
 from __future__ import annotations
@@ -17,6 +14,7 @@ import msgspec
 
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
+from ....protocol import instructions
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, FrameworkId, OperationId, Role, TaskId, is_sidecar
@@ -393,9 +391,7 @@ class Service(Framework):
 
     def on_instruction(self, instruction: Instruction) -> None:
         try:
-            request = json.loads(instruction.data)
-            if not isinstance(request, dict):
-                raise InvalidInput("an instruction is a JSON object")
+            request = instructions.decode(instruction.data)
             self.state.now_us = self._now_us()
             reply = self._execute(request)
         except (ValueError, InvalidInput) as error:
@@ -407,18 +403,18 @@ class Service(Framework):
             return
 
         self._advance()
-        shown = self.show(self._now_us(), brief=request.get("brief") is True)
+        shown = self.show(self._now_us(), brief=isinstance(request, instructions.Show) and request.brief)
         self.answer(instruction, ok=True, data=json.dumps(shown).encode())
         self._proceed()
 
-    def _execute(self, request: dict[str, Any]) -> dict[str, Any] | None:
+    def _execute(self, request: instructions.AnyInstruction) -> dict[str, Any] | None:
         """Carry out an instruction. Returns the reply if it was a question. Raises InvalidInput."""
         match request:
-            case {"do": "plan", "spec": spec}:
+            case instructions.Plan(spec):
                 return self._plan(self._parse_spec(spec))
-            case {"do": "history"}:
+            case instructions.History():
                 return {"versions": list(self._history())}
-            case {"do": "show"}:
+            case instructions.Show():
                 return None
             case _:
                 self._change(request)
@@ -428,39 +424,34 @@ class Service(Framework):
                 self.refused_versions = RefusedVersions()  # or granted a right
                 return None
 
-    def _change(self, request: dict[str, Any]) -> None:
+    def _change(self, request: instructions.AnyInstruction) -> None:
         """Carry out an instruction that changes the desired state. Raises InvalidInput."""
         match request:
-            case {"do": "apply", "spec": spec}:
+            case instructions.Apply(spec):
                 self.state.apply(self._parse_spec(spec))
-            case {"do": "scale", "instances": int(instances)}:
+            case instructions.Scale(instances):
                 self.state.scale(instances)
-            case {"do": "retire", "copy": str(name)}:
+            case instructions.Retire(name):
                 self.state.retire(name)
-            case {"do": "restart"}:
+            case instructions.Restart():
                 self.state.restart()
-            case {"do": "retry"}:
-                self.volumes.retry_lost(accepts_empty=request.get("empty") is True)
+            case instructions.Retry(empty):
+                self.volumes.retry_lost(accepts_empty=empty)
                 self.state.retry()
-            case {"do": "rollback"} if isinstance(request.get("to"), int | None):
-                self.state.roll_back(request.get("to"))
-            case {"do": "promote"}:
+            case instructions.Rollback(to):
+                self.state.roll_back(to)
+            case instructions.Promote():
                 self.state.promote()
-            case {"do": "pause" | "resume" as verb}:
-                self.state.pause(is_paused=verb == "pause")
-            case {"do": "remove"}:
+            case instructions.Pause() | instructions.Resume():
+                self.state.pause(is_paused=isinstance(request, instructions.Pause))
+            case instructions.Remove():
                 self.state.remove()
             case _:
-                raise InvalidInput(
-                    f"do: {request.get('do')!r} is not one of apply, plan, scale, restart, retry, rollback, promote, "
-                    "retire, pause, resume, remove, show, history"
-                )
+                raise InvalidInput(f"a service does not take the instruction {request.verb()}")
 
-    def _parse_spec(self, data: Any) -> ServiceSpec:
+    def _parse_spec(self, data: dict[str, Any]) -> ServiceSpec:
         """The spec that applying `data` asks for. Raises InvalidInput if this service cannot become that."""
-        if isinstance(data, dict):
-            data = {"instances": self.state.spec.instances, **data}
-        parsed = service_spec(data)
+        parsed = service_spec({"instances": self.state.spec.instances, **data})
         if parsed.name != self.name or parsed.role not in (self.spec.role, *self.roles):
             raise InvalidInput(
                 f"name and role of a service stay as they are ({self.name!r}, {self.roles[0]!r}); remove the service "

@@ -27,7 +27,7 @@ from ..options import BadOption
 from ..request import Request
 
 if TYPE_CHECKING:
-    from ....protocol.rows import JsonObject
+    from ....protocol.instructions import AnyInstruction
     from ....protocol.rows.tasks import TaskRow
 
 
@@ -214,7 +214,7 @@ def entries_of(jobs: Sequence[SlurmJobRow], ids: Sequence[JobId]) -> list[Listin
     return entries
 
 
-async def instruct(client: Client, job: SlurmJobRow, instruction: JsonObject) -> None:
+async def instruct(client: Client, job: SlurmJobRow, instruction: AnyInstruction) -> None:
     """Instruct a job's scheduler, and wait for one that is starting. Raises InvalidInput, Unavailable."""
     try:
         await orders.instruct(client, job.framework_id, instruction)

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING
 
+from ....protocol import instructions
 from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from ....protocol.messages.exec_sessions import ReadExec, StartExec
 from ....protocol.messages.scheduler import Teardown
@@ -46,7 +47,7 @@ async def _cancel(client: Client, job: SlurmJobRow, entries: Sequence[ListingEnt
         if is_whole_job:
             await client.order(Teardown(job.framework_id, new_id(), CANCELLED))
         else:
-            await cluster.instruct(client, job, {"do": "cancel", "array": array_text(runs_of(sorted(indexes)))})
+            await cluster.instruct(client, job, instructions.Cancel(array=array_text(runs_of(sorted(indexes)))))
 
 
 async def _write_order(client: Client, task: TaskRow, order: int) -> None:

@@ -9,7 +9,9 @@ from itertools import chain, groupby, repeat
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
+from ....protocol import instructions
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.ids import Address, host_of
 from ....protocol.messages.clients import Query, QueryResult
@@ -31,7 +33,7 @@ from .commands import SLURM_VERSION, UnknownJob
 from .formats import NULL, date, duration
 
 if TYPE_CHECKING:
-    from ....protocol.rows import JsonObject
+    pass
 
 
 T = TypeVar("T")
@@ -267,7 +269,7 @@ def _new_time_limit_s(text: str, present_s: int) -> int:
     return max(60, present_s + change_s)  # 0 would lift the limit
 
 
-def _update_instruction(settings: Options, entry: ListingEntry) -> JsonObject:
+def _update_instruction(settings: Options, entry: ListingEntry) -> instructions.Update:
     """The instruction for `scontrol update`."""
     unknown = settings.keys() - {"timelimit", "starttime", "nice", "arraytaskthrottle"}
     if unknown:
@@ -275,17 +277,17 @@ def _update_instruction(settings: Options, entry: ListingEntry) -> JsonObject:
             f"updating {min(unknown)} is not supported; try TimeLimit, StartTime, Nice or ArrayTaskThrottle"
         )
 
-    changes: JsonObject = {"do": "update"}
+    changes = instructions.Update()
     if "timelimit" in settings:
-        changes["time_limit"] = _new_time_limit_s(settings["timelimit"], entry.job.limit_s)
+        changes = replace(changes, time_limit=_new_time_limit_s(settings["timelimit"], entry.job.limit_s))
     if "starttime" in settings:
-        changes["start_at"] = cluster.unix_time_s(settings["starttime"], is_future=True)
+        changes = replace(changes, start_at=cluster.unix_time_s(settings["starttime"], is_future=True))
     if "nice" in settings:
-        changes["nice"] = read_nice(settings)
+        changes = replace(changes, nice=read_nice(settings))
     if "arraytaskthrottle" in settings:
         if len(entry.job.request.layout) > 1:
             raise InvalidInput("ArrayTaskThrottle of an array on several nodes is not supported; submit it anew")
-        changes["max_running"] = read_count(settings, "arraytaskthrottle", least=0)
+        changes = replace(changes, max_running=read_count(settings, "arraytaskthrottle", least=0))
     return changes
 
 
@@ -297,12 +299,14 @@ async def _change_jobs(client: Client, verb: str, entries: Sequence[ListingEntry
         # `requeuehold` holds first, or the job could start again in between.
         if verb == "update":
             changes = _update_instruction(settings, job_entries[0])
-            if "time_limit" in changes:
+            if changes.time_limit is not None:
                 partition = job.request.partition
-                await cluster.ask_time_limit_s(client, changes["time_limit"], partition, framework_id=job.framework_id)
+                await cluster.ask_time_limit_s(
+                    client, int(changes.time_limit), partition, framework_id=job.framework_id
+                )
             await cluster.instruct(client, job, changes)
         elif verb in ("hold", "requeuehold", "release"):
-            await cluster.instruct(client, job, {"do": "update", "hold": verb != "release"})
+            await cluster.instruct(client, job, instructions.Update(hold=verb != "release"))
             if verb == "release" and job.is_held_by_restore:
                 raise InvalidInput(f"Job {job.number} is still {RESTORE_ADVICE}")
 
@@ -310,7 +314,7 @@ async def _change_jobs(client: Client, verb: str, entries: Sequence[ListingEntry
             running = [entry for entry in job_entries if entry.state == RUNNING]
             tasks = [task_id_of(instance, entry.attempt) for entry in running for instance in entry.instances]
             if tasks:
-                await cluster.instruct(client, job, {"do": "requeue", "tasks": tasks})
+                await cluster.instruct(client, job, instructions.Requeue(tuple(tasks)))
 
 
 def _check_change(verb: str, job: SlurmJobRow, entries: Sequence[ListingEntry]) -> None:

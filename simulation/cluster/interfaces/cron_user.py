@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from datetime import datetime
 from zoneinfo import ZoneInfo
@@ -11,6 +10,7 @@ from ....actors.actor import SECOND_US
 from ....features.jobs.hosting.runner import make_scheduler
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.shell.cron_schedule import CronSchedule
+from ....protocol import instructions
 from ....protocol.ids import FrameworkId, OperationId
 from ....protocol.messages.base import Message
 from ....protocol.messages.clients import Instruct
@@ -76,7 +76,8 @@ class CronUser:
         if verb == "remove":
             return Teardown(self._job_id, operation_id, "removed")
         if verb != "apply":
-            return Instruct(operation_id, self._job_id, json.dumps({"do": verb}).encode())
+            order = instructions.Suspend() if verb == "suspend" else instructions.Resume()
+            return Instruct(operation_id, self._job_id, instructions.encode(order))
 
         step = self._step
         task = {"name": "t", "command": ["sleep", f"{step.seconds:g}"], "cpus": 0.25, "mem": 32}

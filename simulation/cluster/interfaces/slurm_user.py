@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any
 
 from ....actors.actor import SECOND_US
 from ....features.jobs.hosting.submission import Submission
@@ -23,6 +22,7 @@ from ....features.slurm.options import parse
 from ....features.slurm.planning import Origin, batch_of, plan
 from ....features.slurm.request import LABEL, NEVER, NO_INDEX, Request, TaskDependency
 from ....features.slurm.scheduler import SlurmJob
+from ....protocol import instructions
 from ....protocol.environment import TASK_ID
 from ....protocol.ids import FrameworkId, OperationId, id_number
 from ....protocol.messages.base import Message
@@ -160,7 +160,7 @@ class SlurmUser:
             self._order(job, lambda operation_id, job_id: Teardown(job_id, operation_id, CANCELLED))
         else:
             tasks = [job.tasks[index]]
-            self._instruct(job, {"do": "cancel", "array": str(index)})
+            self._instruct(job, instructions.Cancel(array=str(index)))
         for task in tasks:
             task.cancelled_s = min(task.cancelled_s, self._sim.now_s)
 
@@ -172,15 +172,15 @@ class SlurmUser:
             if entry is not None and entry.state == listing.RUNNING:
                 task.requeued_s = min(task.requeued_s, self._sim.now_s)
                 task_ids = [task_id_of(instance, entry.attempt) for instance in entry.instances]
-                self._instruct(job, {"do": "requeue", "tasks": task_ids})
+                self._instruct(job, instructions.Requeue(tuple(task_ids)))
 
     def _release(self, job: SubmittedJob) -> None:
         if job.step.is_held and job.released_s > self._sim.now_s:
             job.released_s = self._sim.now_s
-            self._instruct(job, {"do": "update", "hold": False})
+            self._instruct(job, instructions.Update(hold=False))
 
-    def _instruct(self, job: SubmittedJob, order: dict[str, Any]) -> None:
-        self._order(job, lambda operation_id, job_id: Instruct(operation_id, job_id, json.dumps(order).encode()))
+    def _instruct(self, job: SubmittedJob, order: instructions.AnyInstruction) -> None:
+        self._order(job, lambda operation_id, job_id: Instruct(operation_id, job_id, instructions.encode(order)))
 
     def _order(self, job: SubmittedJob, make: Callable[[OperationId, FrameworkId], Message]) -> None:
         def request(operation_id: OperationId) -> Message | None:

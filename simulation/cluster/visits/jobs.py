@@ -22,6 +22,7 @@ from ....features.jobs.specs.jobs import batch_spec
 from ....features.jobs.specs.services import service_spec
 from ....features.jobs.specs.workers import worker_specs
 from ....features.jobs.summary import has_ended
+from ....protocol import instructions
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId
 from ....protocol.messages.clients import Instruct, ResolveImage, TimeRequest
@@ -85,11 +86,11 @@ def _check_definition(submission: Submission) -> None:
 
 
 async def _ask_scheduler(terminal: Terminal, job_id: FrameworkId, submission: Submission) -> None:
-    questions: list[dict[str, Any]] = [{"do": "show"}]
+    questions: list[instructions.AnyInstruction] = [instructions.Show()]
     if submission.kind == "service":
-        questions += [{"do": "history"}, {"do": "plan", "spec": submission.spec | {"mem": 48}}]
+        questions += [instructions.History(), instructions.Plan(submission.spec | {"mem": 48})]
     for question in questions:
-        await terminal.ask(Instruct(terminal.new_id(), job_id, json.dumps(question).encode()))
+        await terminal.ask(Instruct(terminal.new_id(), job_id, instructions.encode(question)))
 
 
 async def _check_report(terminal: Terminal, job: JobRow, logs: list[BatchLog], tasks: list[TaskRow]) -> None:

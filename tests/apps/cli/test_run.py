@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -15,14 +14,17 @@ from mesos_actor.features.commands import instances
 from mesos_actor.features.commands.instances import INTERRUPT, MAX_FOLLOWED
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.placeholders import ITEM
+from mesos_actor.protocol import instructions
 from mesos_actor.protocol.environment import INDEX, TASK_ID
 from mesos_actor.protocol.ids import TaskId, id_number
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
-from mesos_actor.protocol.messages.scheduler import Accept, Posted
+from mesos_actor.protocol.messages.scheduler import Accept, OperationResult, Posted
+from mesos_actor.protocol.priorities import nice_of, priority_of
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import Chances, SeededPlan, cluster
+from tests.features.jobs.job_cluster import rows
 
 Capture = pytest.CaptureFixture[str]
 LONG = Run(duration_us=500_000_000)
@@ -52,6 +54,14 @@ class Bench:
     def interrupt(self) -> None:
         self.run.post(INTERRUPT)
         self.host.host.post("framework", Posted())
+
+    def instruct(self, order: instructions.AnyInstruction) -> OperationResult:
+        data = instructions.encode(order)
+        asked = self.sim.clients.ask(lambda operation_id: Instruct(operation_id, self.run.framework_id, data))
+        self.sim.run(1)
+        answer = self.sim.clients.answer(asked)
+        assert answer is not None
+        return answer
 
     def status(self) -> int:
         self.sim.until(lambda: self.host.ended or self.run.run_has_ended, 900)
@@ -280,13 +290,50 @@ def test_instances_that_are_cancelled_have_neither_finished_nor_failed() -> None
     bench = Bench(lambda _: LONG, instances=2, max_running=1)
     bench.until_running()
     for task in ("t.1", "t.0"):
-        data = json.dumps({"do": "cancel", "task": task}).encode()
-        bench.sim.clients.ask(lambda operation_id, data=data: Instruct(operation_id, bench.run.framework_id, data))  # type: ignore[misc]
-        bench.sim.run(1)
+        bench.instruct(instructions.Cancel(task))
 
     assert bench.status() == Exit.NO_STATUS
     assert bench.launches() == 1
     assert bench.run.outcome == "cancelled: 2 of its instances"
+
+
+# -- changes
+
+
+@pytest.mark.parametrize(("before", "after", "status"), [(20, 90, 0), (20, 0, 0), (0, 20, Exit.OUT_OF_TIME)])
+def test_a_new_time_limit_holds_for_running_and_later_tasks(before: int, after: int, status: int) -> None:
+    bench = Bench(lambda _: Run(duration_us=40_000_000), instances=2, max_running=1, time_limit=before)
+    bench.until_running()
+
+    assert bench.instruct(instructions.Update(time_limit=after)).ok
+    assert bench.status() == status
+    assert bench.run.unfinished == ({0, 1} if status else set())
+
+
+def test_a_run_gets_another_width_and_priority_without_losing_contact(capfd: Capture) -> None:
+    bench = Bench(lambda _: LONG, instances=3, max_running=1)
+    bench.until_running()
+
+    assert bench.instruct(instructions.Update(max_running=3, priority=5, nice=-2)).ok
+    bench.until_running(3)
+
+    (job,) = rows(bench.sim, "frameworks")
+    assert priority_of(job["labels"]) == 5
+    assert nice_of(job["labels"]) == -2
+    assert [line for line in capfd.readouterr().err.splitlines() if " on host" not in line] == []
+
+
+@pytest.mark.parametrize(
+    "order",
+    [instructions.Update(hold=True), instructions.Update(start_at=9, time_limit=1), instructions.Requeue(("t.0",))],
+)
+def test_what_only_a_submitted_batch_can_do_is_refused_and_changes_nothing(order: instructions.AnyInstruction) -> None:
+    bench = Bench(lambda _: Run(duration_us=9_000_000))
+    bench.until_running()
+
+    assert "start the work with: mesos-actor submit" in bench.instruct(order).text
+    assert bench.status() == 0
+    assert bench.launches() == 1
 
 
 # -- interruptions

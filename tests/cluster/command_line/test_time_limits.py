@@ -61,3 +61,15 @@ def test_a_roles_idle_limit_warns_and_then_ends_a_run(cluster: Cluster) -> None:
 
     assert done.status == 124
     assert done.err.index("Idle, and will be ended") < done.err.index("Ended at its idle limit")
+
+
+def test_a_run_gets_more_time_up_to_the_maximum(cluster: Cluster) -> None:
+    cluster.ok("time-limit", "set", "--partition", "main", "--default", "30m", "--max", "2h")
+    cluster.spawn_cli("run", "--name", "shell", "--", "sleep", "999")
+    cluster.until_task("shell.0", "RUNNING")
+
+    assert REFUSAL in cluster.cli("update", "shell", "--time-limit", "3h").err
+    assert "cannot be held" in cluster.cli("hold", "shell").err
+
+    cluster.ok("update", "shell", "--time-limit", "2h")
+    until(lambda: cluster.task("shell.0")["time_limit_ms"] == 7_200_000, "the task has the new limit")

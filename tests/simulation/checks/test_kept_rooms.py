@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.protocol import instructions
 from mesos_actor.simulation.judge.record import EndedBy
 from mesos_actor.testing import SECOND_US, SimCluster, cluster, workload
 from tests.actors.problems import listing
@@ -17,7 +18,7 @@ TROUBLE_S = 20
 
 def update(db: workload.RunJob, **keys: Any) -> workload.OrderJob:
     spec = db.file | {"env": {"NEW": "1"}} | keys
-    return workload.OrderJob(TROUBLE_S * SECOND_US, "db", {"do": "apply", "spec": spec})
+    return workload.OrderJob(TROUBLE_S * SECOND_US, "db", instructions.Apply(spec))
 
 
 def crash(sim: SimCluster, _db: workload.RunJob) -> list[workload.AnyStep]:
@@ -128,7 +129,7 @@ def test_a_copy_whose_quota_was_taken_while_its_host_was_lost_starts_when_that_q
 def test_an_update_to_a_smaller_size_can_be_taken_back(after_s: int, has_failover: bool) -> None:
     sim = hosts("cpus:4")
     db = service(0, "db", cpus=2, instances=2, update={"order": "stop-first", "canary": 1})
-    back = workload.OrderJob((TROUBLE_S + after_s) * SECOND_US, "db", {"do": "apply", "spec": db.file})
+    back = workload.OrderJob((TROUBLE_S + after_s) * SECOND_US, "db", instructions.Apply(db.file))
     if has_failover:
         sim.faults.crash("master-0", at_s=TROUBLE_S + after_s - 1.5, restart_after_s=0.5)
     sim.play([db, batch(5, "long", 10_000, user="bo"), update(db, cpus=1), back])
@@ -184,7 +185,7 @@ def test_the_room_is_free_when_the_copy_is_no_longer_wanted(order: str) -> None:
     db = service(0, "db", backoff="60s")
     end: workload.AnyStep = workload.CancelJob(30 * SECOND_US, "db")
     if order == "scale":
-        end = workload.OrderJob(30 * SECOND_US, "db", {"do": "scale", "instances": 0})
+        end = workload.OrderJob(30 * SECOND_US, "db", instructions.Scale(0))
     sim.play([db, batch(5, "long", 1_000, user="bo"), *crash(sim, db)[:2], end])
     sim.run(40)
 
@@ -196,7 +197,7 @@ def test_the_room_is_free_when_the_copy_is_no_longer_wanted(order: str) -> None:
 def test_a_copy_that_keeps_failing_gives_its_room_up_and_status_says_so() -> None:
     sim = hosts("cpus:1")
     db = service(0, "db", command=["sim-task", "1", "1"])
-    applied_again = workload.OrderJob(300 * SECOND_US, "db", {"do": "apply", "spec": db.file})
+    applied_again = workload.OrderJob(300 * SECOND_US, "db", instructions.Apply(db.file))
     sim.play([db, batch(5, "long", 10_000, user="bo"), applied_again])
     sim.run(590)
     assert runs_of(sim, "t.") == []

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.protocol import instructions
 from mesos_actor.protocol.messages.agents import Registered
 from mesos_actor.simulation.judge.record import EndedBy
 from mesos_actor.testing import SECOND_US, SimCluster, cluster, workload
@@ -95,7 +96,7 @@ def test_work_that_was_replaced_is_stopped_at_the_return(work: str) -> None:
 
 def test_a_restart_that_was_ordered_during_the_outage_reaches_the_copy() -> None:
     sim = hosts("cpus:2")
-    sim.play([service(0, "db"), workload.OrderJob((CUT_S + 40) * SECOND_US, "db", {"do": "restart"})])
+    sim.play([service(0, "db"), workload.OrderJob((CUT_S + 40) * SECOND_US, "db", instructions.Restart())])
     cut_off(sim, 0, for_s=60)
 
     sim.run(150)
@@ -117,7 +118,7 @@ def test_a_host_that_returns_without_its_copy_to_a_new_leader_does_not_count_as_
 def test_a_canary_is_taken_back() -> None:
     sim = hosts("cpus:2")
     db = service(0, "db", update={"canary": 1})
-    sim.play([db, workload.OrderJob(15 * SECOND_US, "db", {"do": "apply", "spec": db.file | {"env": {"NEW": "1"}}})])
+    sim.play([db, workload.OrderJob(15 * SECOND_US, "db", instructions.Apply(db.file | {"env": {"NEW": "1"}}))])
     cut_off(sim, 0, for_s=40)
 
     sim.run(120)
@@ -326,7 +327,7 @@ def test_a_service_with_at_most_one_waits_for_a_lasting_host_and_says_so() -> No
 def test_at_most_one_is_refused_while_a_copy_runs_on_an_ephemeral_host() -> None:
     sim = hosts()
     db = service(1, "db")
-    order = workload.OrderJob(CUT_S * SECOND_US, "db", {"do": "apply", "spec": db.file | {"at_most_one": True}})
+    order = workload.OrderJob(CUT_S * SECOND_US, "db", instructions.Apply(db.file | {"at_most_one": True}))
     sim.play([workload.AddAgent(0, lasts_us=1_000 * SECOND_US), db, order])
 
     sim.run(CUT_S + 5)

@@ -14,12 +14,12 @@ from typing import Any, get_args
 import msgspec
 import pytest
 
-from mesos_actor.features.jobs.batch.scheduler import Changes
 from mesos_actor.features.jobs.specs.cron import CronSpec
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.scale import ScaleTable
 from mesos_actor.features.jobs.specs.services import ServiceSpec, UpdateSpec
 from mesos_actor.features.pools.spec import PoolFile
+from mesos_actor.protocol import instructions
 from mesos_actor.protocol.messages.clients import Order
 from mesos_actor.simulation.cluster.play_jobs import check_job
 from mesos_actor.simulation.cluster.workload import AnyStep
@@ -45,7 +45,7 @@ NO_EFFECT: dict[type[msgspec.Struct], set[str]] = {
     CronSpec: {"history", "notify"},
     # These say how a provider is called, and how a machine joins.
     PoolFile: {"setup", "program", "masters", "slurm", "ec2"},
-    Changes: set(),
+    instructions.Update: set(),
 }
 ORDERS: dict[str, type[AnyStep] | None] = {
     "Teardown": workload.CancelJob,
@@ -89,8 +89,8 @@ def tables() -> Iterator[tuple[type, dict[str, Any]]]:
     for step in (step for work in drawn() for step in work):
         if isinstance(step, workload.ApplyPool):
             yield PoolFile, step.file
-        elif isinstance(step, workload.OrderJob) and step.order["do"] == "update":
-            yield Changes, {key: value for key, value in step.order.items() if key != "do"}
+        elif isinstance(step, workload.OrderJob) and isinstance(step.order, instructions.Update):
+            yield instructions.Update, step.order.changes()
         elif isinstance(step, workload.RunJob):
             yield {"batch": BatchSpec, "service": ServiceSpec, "cron": CronSpec}[step.kind], step.file
             yield from ((TaskSpec, group) for group in step.file.get("task", ()))
@@ -120,13 +120,13 @@ def test_each_kind_of_step_is_drawn() -> None:
 @pytest.mark.parametrize("kind", SCHEDULERS)
 def test_each_order_that_a_job_takes_is_drawn(kind: str) -> None:
     source = "".join((ROOT / "features/jobs" / path).read_text() for path in SCHEDULERS[kind])
-    patterns = re.findall(r'case \{"do": ((?:"\w+"(?: \| )?)+)', source)
-    taken = {verb for pattern in patterns for verb in re.findall(r"\w+", pattern)}
+    named = re.findall(r"instructions\.([A-Z]\w+)", source)
+    taken = {name.lower() for name in named if name != "AnyInstruction"}
 
     given = set()
     for work in drawn():
         names = {step.file["name"] for step in work if isinstance(step, workload.RunJob) and step.kind == kind}
-        given |= {step.order["do"] for step in work if isinstance(step, workload.OrderJob) and step.job in names}
+        given |= {step.order.verb() for step in work if isinstance(step, workload.OrderJob) and step.job in names}
 
     assert taken - QUESTIONS == given
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.protocol import instructions
 from mesos_actor.simulation.runs.story import tell_story
 from mesos_actor.testing import SECOND_US, BrokenPromise, SimCluster, workload
 from tests.simulation.judge.scenes import batch, hosts, service
@@ -51,9 +52,7 @@ def update_starves() -> SimCluster:
     """A cpu comes free every 20 s, and each time goes to the user with less use."""
     sim = hosts("cpus:2")
     web = service(0, "web")
-    update = workload.OrderJob(
-        10 * SECOND_US, "web", {"do": "apply", "spec": web.file | {"command": ["sleep", "9999"]}}
-    )
+    update = workload.OrderJob(10 * SECOND_US, "web", instructions.Apply(web.file | {"command": ["sleep", "9999"]}))
     sim.play([web, batch(2, "stream", 20, instances=20, user="bo"), update])
     return sim
 
@@ -130,7 +129,7 @@ def update_loses_the_room_it_made() -> SimCluster:
     """A scaled service fills the host, and stops a copy for its update. Meanwhile another team submits a batch."""
     sim = hosts("cpus:3")
     web = service(0, "web", ports=1, shutdown_delay=60, scale={"min": 2, "max": 9, "http": "/", "combine": "max"})
-    update = {"do": "apply", "spec": web.file | {"command": ["sleep", "9999"]}}
+    update = instructions.Apply(web.file | {"command": ["sleep", "9999"]})
     sweep = batch(125, "sweep", 200, "bo", role="b")
     sim.play([workload.SetLoad(0, 9), web, workload.OrderJob(100 * SECOND_US, "web", update), sweep])
     return sim

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from mesos_actor.protocol import instructions
 from mesos_actor.simulation.judge.record import EndedBy
 from mesos_actor.testing import SECOND_US, workload
 from tests.simulation.judge.scenes import POOL, batch, hosts, problems, runs_of, service
@@ -46,7 +47,7 @@ def test_a_refused_service_preempts_once_and_starts_when_it_is_corrected() -> No
     sim = hosts("cpus:2;disk:100000")
     sweep = batch(2, "sweep", 10_000, "bo", role="b", instances=2, preemptible=True)
     sim.play([workload.FormTeam(0, "a", ("ann",)), workload.FormTeam(0, "b", ("bo",)), sweep])
-    sim.play([web(mem=8), workload.OrderJob(200 * SECOND_US, "web", {"do": "apply", "spec": web(mem=32).file})])
+    sim.play([web(mem=8), workload.OrderJob(200 * SECOND_US, "web", instructions.Apply(web(mem=32).file))])
     sim.run(190)
     assert sum(process.ended_by is EndedBy.PREEMPTION for process in sim.ledger()) == 1
     assert "at least 32 MiB" in problems(sim)
@@ -108,7 +109,7 @@ def test_a_cron_run_that_gets_the_new_file_is_not_replaced_for_being_outdated() 
     file = {"name": "cron", "schedule": "* * * * *", "overlap": "replace", "task": [task]}
     too_large = file | {"task": [task | {"cpus": 2}]}
     sim = hosts("cpus:1")
-    sim.play([workload.RunJob(0, file), workload.OrderJob(90 * SECOND_US, "cron", {"do": "apply", "spec": too_large})])
+    sim.play([workload.RunJob(0, file), workload.OrderJob(90 * SECOND_US, "cron", instructions.Apply(too_large))])
     sim.run(130)
 
     assert len(sim.read_record().jobs) == 2
@@ -139,7 +140,7 @@ def test_probes_that_fail_while_there_is_no_leader_are_a_cause() -> None:
 def test_a_replaced_copy_is_stopped_although_its_kill_was_lost_with_the_leader(cause: str, away_s: int) -> None:
     sim = hosts("cpus:1")
     drain = workload.DrainAgent(20 * SECOND_US, 0, 5 * SECOND_US)
-    order = drain if cause == "drain" else workload.OrderJob(20 * SECOND_US, "web", {"do": "restart"})
+    order = drain if cause == "drain" else workload.OrderJob(20 * SECOND_US, "web", instructions.Restart())
     sim.play([service(0, "web"), workload.AddAgent(5 * SECOND_US), order])
     sim.run(6)
     for host in ("agent0", "agent1"):

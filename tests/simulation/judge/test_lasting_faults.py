@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.protocol import instructions
 from mesos_actor.simulation.judge.promises import Promise
 from mesos_actor.simulation.judge.record import NEVER, Record, Span, Trouble, TroubleKind
 from mesos_actor.simulation.judge.verdict import judge
@@ -105,7 +106,7 @@ def test_a_start_is_owed_to_a_task_with_further_needs(need: str) -> None:
 @pytest.mark.parametrize(
     "step",
     [
-        workload.OrderJob(30 * SECOND_US, "web", {"do": "restart"}),
+        workload.OrderJob(30 * SECOND_US, "web", instructions.Restart()),
         workload.DrainAgent(30 * SECOND_US, 0, 60 * SECOND_US),
     ],
     ids=["update", "drain"],

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from mesos_actor.protocol import instructions
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.scheduler import Kill
 from mesos_actor.simulation.judge.record import Process
@@ -31,9 +32,9 @@ def start(kind: str, verb: str) -> tuple[SimCluster, Process]:
     elif isinstance(job, workload.Sbatch) and verb == "requeue":
         steps.append(workload.OrderSlurmJob(ORDER_US, "job", "requeue"))
     elif verb == "cancel":
-        steps.append(workload.OrderJob(ORDER_US, "job", {"do": "cancel", "task": "t.0"}))
+        steps.append(workload.OrderJob(ORDER_US, "job", instructions.Cancel("t.0")))
     elif verb == "requeue":
-        steps.append(workload.OrderJob(ORDER_US, "job", {"do": "requeue", "tasks": ["t.0"]}))
+        steps.append(workload.OrderJob(ORDER_US, "job", instructions.Requeue(("t.0",))))
 
     sim = hosts("cpus:1", "cpus:1", "cpus:1")
     sim.play(steps)

@@ -10,6 +10,7 @@ from functools import cache
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.protocol import instructions
 from mesos_actor.simulation.judge.promises import Exemption, Promise
 from mesos_actor.simulation.judge.record import (
     NEVER,
@@ -42,7 +43,7 @@ def good_day() -> Record:
     steps = batch(1, "steps", 10, instances=2, max_running=1, time_limit=30)
     steps.file["task"].append({"name": "then", "command": ["sleep", "5"], "after": ["t"]})
     api = service(0, "api", cpus=0.5)
-    update = {"do": "apply", "spec": api.file | {"command": ["sleep", "99999"]}}
+    update = instructions.Apply(api.file | {"command": ["sleep", "99999"]})
     sim.play(
         [
             *(web, api, steps, service(0, "db", at_most_one=True), batch(2, "gang", 20, gang=True, instances=2)),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from mesos_actor.protocol import instructions
 from mesos_actor.testing import SECOND_US, workload
 from tests.actors.problems import listing
 from tests.simulation.judge.scenes import batch, hosts, problems, runs_of, service
@@ -40,7 +41,7 @@ def test_a_gang_and_its_time_limit_wait_for_a_pull(image: str) -> None:
 def test_an_update_waits_only_for_a_pull_that_advances(order: str, image: str, arrives: bool) -> None:
     sim = hosts("cpus:2")
     new = service(0, "web", container={"image": image}, update={"start_within": "20s", "order": order})
-    sim.play([service(0, "web"), workload.OrderJob(20 * SECOND_US, "web", {"do": "apply", "spec": new.file})])
+    sim.play([service(0, "web"), workload.OrderJob(20 * SECOND_US, "web", instructions.Apply(new.file))])
     sim.run(150)
 
     assert len(runs_of(sim, "web")) == 1 + arrives

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from mesos_actor.protocol import instructions
 from mesos_actor.simulation.drawing.job_files import command
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster, faults, workload
 from tests.actors.reservations.scenes import slow_database_moves
@@ -107,7 +108,7 @@ def host_is_away_for_longer_than_records_are_kept() -> SimCluster:
 def slow_server_is_restarted() -> SimCluster:
     sim = hosts("cpus:2")
     web = service(0, "web", readiness_check={"command": ["true"], "delay": "10s"})
-    sim.play([web, workload.OrderJob(30_000_000, "web", {"do": "restart"})])
+    sim.play([web, workload.OrderJob(30_000_000, "web", instructions.Restart())])
     return sim
 
 

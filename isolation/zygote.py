@@ -2,7 +2,7 @@
 
 A request is one end of a socket pair, sent over the zygote's control socket. The zygote forks and never reads from it:
 settings and keys go to the child alone, and no child finds those of another in its memory. The zygote has no thread and
-no ZeroMQ context, and exits when the control socket closes. Standard library only: the launcher imports this.
+no ZeroMQ context, and exits when the control socket closes.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import gc
 import os
 import signal
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 _PR_SET_MM = 35
 _PR_SET_MM_MAP = 14
@@ -29,12 +29,12 @@ def request_fork(control: socket.socket) -> socket.socket:
     return ours
 
 
-def serve(control: socket.socket, is_current: Callable[[], bool] = lambda: True) -> socket.socket:
-    """Make this process a zygote, until it is no longer current. Returns only in the children, with their connection.
+def serve(control: socket.socket) -> socket.socket:
+    """Make this process a zygote. Returns only in the children, with their connection.
     Raises OSError if the host allows no further process."""
     gc.freeze()  # a collection would write to every object, and so copy every page
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps them
-    while (descriptors := socket.recv_fds(control, 1, 1)[1]) and is_current():
+    while descriptors := socket.recv_fds(control, 1, 1)[1]:
         if not os.fork():
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             control.close()

@@ -6,7 +6,7 @@ from mesos_actor.features.calls.shell.bootstrap import enter
 if __name__ == "__main__":
     enter("mesos_actor.actor_worker")
 
-from mesos_actor.features.user_actors.shell.worker import main  # a zygote comes this far
+    # Only now, because `enter` may execute another interpreter.
+    from mesos_actor.features.user_actors.shell.worker import main
 
-if __name__ == "__main__":
     main()

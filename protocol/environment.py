@@ -59,10 +59,6 @@ PYTHON = "MESOS_ACTOR_PYTHON"
 """The absolute path of the interpreter that the agent itself runs on. For executors, and for `sh -c LINE` if LINE
 names the variable."""
 
-FORKABLE = "fork:"
-"""Not a variable. `sh -c LINE fork:MODULE ARGUMENT...` says that LINE only runs `PYTHON -m MODULE ARGUMENT...`, and
-that importing MODULE starts nothing, so the launcher may fork it from a zygote instead."""
-
 EXECUTOR_KEY = "MESOS_ACTOR_EXECUTOR_KEY"
 """The CURVE secret key (Z85, 40 characters) that authenticates this executor as `executor:<container id>`.
 Absent when the cluster runs without encryption. `run_executor` removes it before user code runs."""

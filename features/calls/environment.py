@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol.environment import FORKABLE, PYTHON
+from ...protocol.environment import PYTHON
 from ...protocol.messages.values import Command, ContainerSpec, Uri
 from ...protocol.messages.values.commands import WORKDIR_SCHEME
 
@@ -30,9 +30,7 @@ class Environment(NamedTuple):
         """Return the command that runs `module` here."""
         if self.image:
             return Command((self.description, "-m", module), container=ContainerSpec(self.image, entrypoint=()))
-        # With `packages=` or `python=` the worker executes another interpreter at once, so a zygote would be wasted.
-        name = FORKABLE + module if not self.description or '"files":' in self.description else "sh"
-        argv = ("/bin/sh", "-c", f'exec "${{{PYTHON}:-python3}}" -m {module} "$@"', name)
+        argv = ("/bin/sh", "-c", f'exec "${{{PYTHON}:-python3}}" -m {module} "$@"', "sh")
         files = (Uri(REQUIREMENTS_FILE, data=self.requirements),) if self.requirements else ()
         return Command((*argv, self.description) if self.description else argv, uris=files)
 

@@ -111,8 +111,7 @@ class Targets:
         with closed_after(
             pidfd_open(pid)
         ) as pidfd:  # before the checks, so that a pid that is reused after them is not followed
-            # A worker from a zygote never executes. It takes the marker when it is ready.
-            if (stat := stat_of(pid)) is not None and not stat.has_executed and marker_of(pid) != launch.container_id:
+            if (stat := stat_of(pid)) is not None and not stat.has_executed:
                 raise CommandError("the task's command has not started yet")  # its confinement may be incomplete
             if stat is not None and context.confine:
                 forbid_reuse(stat.parent)

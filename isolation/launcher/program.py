@@ -3,8 +3,6 @@
 The **plain path** is a fork of the launcher (`spawn._become`), which carries out every field. Each fast path lists the
 fields that it supports, and leaves a program with any other field to the plain path:
 
-    posix_spawn       spawn.POSIX_SPAWN_FIELDS
-    zygote            zygotes.ZYGOTE_FIELDS
     shortcut          shortcut.SHORTCUT_FIELDS
     container reuse   reuse/terms.REUSE_FIELDS
 

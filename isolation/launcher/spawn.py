@@ -1,8 +1,7 @@
-"""Starts one program, with posix_spawn if possible, else by forking the launcher.
+"""Starts one program, by forking the launcher. Short tasks avoid the fork by reuse/.
 
-The cost of posix_spawn is independent of the caller's size (it uses vfork), but it cannot change the user, set limits
-or start in a cgroup. Short tasks avoid the fork by reuse/. Only the forked child asks the name service, or touches a
-file system that may stop answering (local_disks.py). Standard library only: the launcher imports this.
+Only the child asks the name service, or touches a file system that may stop answering.
+Standard library only: the launcher imports this.
 """
 
 # ruff: noqa: PTH110, PTH116
@@ -18,12 +17,10 @@ import stat
 from collections.abc import Callable, Collection
 from typing import Any, NoReturn, TypeVar
 
-from ..portable_calls import spawn_in_session
 from ..spawn_errors import SpawnError, error_text, step
 from .cgroup_members import write_file
 from .lease import LEASE
-from .local_disks import is_on_local_disks
-from .program import SUPERVISION_FIELDS, Program, Shortcut, limit_number
+from .program import Program, Shortcut, limit_number
 
 RESET_SIGNALS = [
     signal.SIGPIPE,
@@ -39,11 +36,9 @@ RESET_SIGNALS = [
 OUTPUT_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
 _MAX_SHEBANG_BYTES = 256
 _FULL = (errno.ENOSPC, errno.EDQUOT)
+_NOT_A_FILE = (errno.ELOOP, errno.EISDIR, errno.ENXIO)
 DEFAULT_PATH = "/usr/local/bin:/usr/bin:/bin"
 """Where programs are looked for when the container has no PATH."""
-
-POSIX_SPAWN_FIELDS = SUPERVISION_FIELDS | {"argv", "env", "cwd", "chdir", "out", "err", "input"}
-"""A program that sets any other field is started by a fork. So is one that is not on the host's own disks."""
 
 _Redirect = Callable[[int, int], object]
 _Result = TypeVar("_Result")
@@ -73,43 +68,19 @@ def resolve(name: str, path: str) -> str:
     raise SpawnError("spawn", f"no such program: {name!r} is in no directory of PATH={path}")
 
 
-def needs_fork(program: Program) -> bool:
-    """Whether posix_spawn cannot start `program`, wherever its files are."""
-    return not program.sets_only(POSIX_SPAWN_FIELDS)
-
-
 def spawn(program: Program, stdin: int = -1, to_relay: int = -1) -> tuple[int, int]:
     """Start `program` in a session of its own. Changes our working directory. Raises SpawnError.
 
     `stdin` is the descriptor of its standard input, if it has `input`.
     `to_relay` is the socket of its relay, if it has `output_capacity_bytes`.
-    Returns its pid, and a descriptor for `read_report` if it was forked; otherwise -1, and it runs already.
+    Returns its pid, and a descriptor for `read_report`.
     """
     try:
         os.chdir(program.cwd)
     except (OSError, ValueError) as error:
         raise SpawnError("sandbox", f"cannot enter the sandbox {program.cwd!r}: {error_text(error)}") from None
     path = program.env.get("PATH") or DEFAULT_PATH
-    if needs_fork(program) or not is_on_local_disks(program.argv[0], path, program.cwd, program.chdir):
-        return _fork(program, path, stdin, to_relay)
-    if not program.chdir:
-        return _start(program, path, stdin)
-    program = program._replace(out=f"{program.cwd}/{program.out}", err=f"{program.cwd}/{program.err}")
-    change_directory(program.chdir)
-    try:
-        return _start(program, path, stdin)
-    finally:
-        os.chdir("/")  # otherwise the sandbox's file system could not be unmounted
-
-
-def _start(program: Program, path: str, stdin: int) -> tuple[int, int]:
-    """Start `program` in the current directory, as the current user."""
-    file = resolve(program.argv[0], path)
-    try:
-        pid = start_like_execvp(lambda file, argv: _posix_spawn(file, argv, program, stdin), file, program.argv)
-    except (OSError, ValueError) as error:
-        raise _explained(error, file, program) from None
-    return pid, -1
+    return _fork(program, path, stdin, to_relay)
 
 
 def start_like_execvp(begin: Callable[[str, list[str]], _Result], file: str, argv: list[str]) -> _Result:
@@ -126,23 +97,6 @@ def change_directory(path: str) -> None:
     """Enter the command's working directory. Raises SpawnError."""
     with step(f"enter the working directory {path!r} on this host"):
         os.chdir(path)
-
-
-def _posix_spawn(file: str, argv: list[str], program: Program, stdin: int) -> int:
-    nothing = (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0)
-    actions: list[tuple[object, ...]] = [nothing if stdin < 0 else (os.POSIX_SPAWN_DUP2, stdin, 0)]
-    opened = []
-    try:
-        # Opened here, because the child could not look at the lease after waiting for the disk.
-        for stream, name in ((1, program.out), (2, program.err)):
-            opened.append(os.open(name, OUTPUT_FLAGS, 0o644))
-            actions.append((os.POSIX_SPAWN_DUP2, opened[-1], stream))
-
-        LEASE.check(program.lease)
-        return spawn_in_session(file, argv, program.env, actions, RESET_SIGNALS)
-    finally:
-        for descriptor in opened:
-            os.close(descriptor)
 
 
 def _is_for_the_shell(file: str) -> bool:
@@ -162,15 +116,9 @@ def execute(file: str, argv: list[str], env: dict[str, str]) -> NoReturn:
         raise
 
 
-def _explained(error: Exception, file: str, program: Program) -> SpawnError:
-    """Determine which step between fork and exec failed; posix_spawn returns only an errno."""
-    if isinstance(error, ValueError):
-        return SpawnError("spawn", f"cannot execute {file!r}: {error}")
+def _exec_error(error: OSError | ValueError, file: str) -> SpawnError:
+    """Say why `file` could not be executed."""
     number = error.errno if isinstance(error, OSError) else None
-    if number in _FULL:
-        return SpawnError("full", f"no space for {program.out} and {program.err} in {program.cwd}: {error_text(error)}")
-    if number == errno.EPERM and (raised := _raised(program)):
-        return SpawnError("spawn", f"cannot set the resource limits {raised}: above what this host lets us set")
     if number == errno.ENOEXEC:
         return SpawnError(
             "spawn",
@@ -179,16 +127,10 @@ def _explained(error: Exception, file: str, program: Program) -> SpawnError:
         )
     if number == errno.E2BIG:
         return SpawnError("spawn", f"cannot execute {file!r}: the arguments and the environment are too long")
-    for name in (program.out, program.err):
-        with contextlib.suppress(OSError):
-            if not stat.S_ISREG(os.lstat(name).st_mode):
-                return SpawnError("sandbox", f"{name} in {program.cwd} is not a regular file")
     if number == errno.ENOENT:
         if os.path.exists(file):
             return SpawnError("spawn", f"cannot execute {file!r}: the interpreter that it names does not exist")
         return SpawnError("spawn", f"no such program: {file!r}")
-    if number == errno.EACCES and not os.access(".", os.W_OK):
-        return SpawnError("sandbox", f"cannot create {program.out} in {program.cwd}: {error_text(error)}")
     return SpawnError("spawn", f"cannot execute {file!r}: {error_text(error)}")
 
 
@@ -229,8 +171,7 @@ def _user(user: str) -> tuple[int, int, str]:
 
 
 def _fork(program: Program, path: str, stdin: int, to_relay: int) -> tuple[int, int]:
-    """Fork to start `program` with another user, limits, a cgroup or confinement. The child reports errors through a
-    close-on-exec pipe."""
+    """Fork to start `program`. The child reports errors through a close-on-exec pipe."""
     if program.confine:
         _confinement()  # import before the fork, or every child would import it again
     if program.output_files:
@@ -288,6 +229,25 @@ def _give_streams_to_user(fields: dict[str, Any], identity: tuple[int, int, str]
             if stat.S_ISFIFO(os.fstat(descriptor).st_mode) or descriptor:
                 os.fchown(descriptor, user[0], user[1])
     return fields
+
+
+def _open_output(program: Program, name: str) -> int:
+    """Open the file of an output stream in the sandbox, which is the working directory. Raises SpawnError."""
+    try:
+        if not program.confine:
+            return os.open(name, OUTPUT_FLAGS, 0o644)
+
+        # The file is opened with our rights and given away, so it must not be a link to another file.
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(name)  # noqa: PTH108
+        return os.open(name, OUTPUT_FLAGS | os.O_EXCL, 0o644)
+    except OSError as error:
+        place = f"{name} in {program.cwd}"
+        if error.errno in _FULL:
+            raise SpawnError("full", f"no space for {place}: {error_text(error)}") from None
+        if error.errno in _NOT_A_FILE:
+            raise SpawnError("sandbox", f"{place} is not a regular file") from None
+        raise SpawnError("sandbox", f"cannot create {place}: {error_text(error)}") from None
 
 
 def _pipe_output(to_relay: int) -> None:
@@ -429,11 +389,8 @@ def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int)
             os.setresgid(identity[1], identity[1], identity[1])
             os.seteuid(identity[0])  # the task's user must own the streams
         os.dup2(os.open("/dev/null", os.O_RDONLY) if stdin < 0 else stdin, 0)
-        for descriptor, name in ((1, program.out), (2, program.err)):
-            if program.confine:  # opened with our rights and given away, so it must not be a link to another file
-                with contextlib.suppress(FileNotFoundError):
-                    os.unlink(name)  # noqa: PTH108
-            os.dup2(os.open(name, OUTPUT_FLAGS | (os.O_EXCL if program.confine else 0), 0o644), descriptor)
+        os.dup2(_open_output(program, program.out), 1)
+        os.dup2(_open_output(program, program.err), 2)
         os.seteuid(own)
         confine = _give_streams_to_user(program.confine, identity) if program.confine else {}
         if to_relay >= 0:
@@ -458,8 +415,8 @@ def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int)
         _execute_wrapper(program, file)
         try:
             execute(file, program.argv, program.env)
-        except OSError as error:
-            raise _explained(error, file, program) from None
+        except (OSError, ValueError) as error:
+            raise _exec_error(error, file) from None
     except SpawnError as error:
         told = f"{error.reason}\0{error.text}"
     except Exception as error:  # noqa: BLE001 - whatever it is, the parent must hear of it and this process must end

@@ -45,11 +45,11 @@ def programs(pid: int, number: int) -> list[int]:
     return [pid for pid in found if _is_in_masks(pid, number, b"SigCgt")] or found
 
 
-def helpers_and_command(pid: int, container_id: str) -> tuple[dict[int, tree.Stat], int]:
+def helpers_and_command(pid: int) -> tuple[dict[int, tree.Stat], int]:
     """Return the forks of the launcher that stand between a container's first process and its command, and that."""
     helpers: dict[int, tree.Stat] = {}
     while len(helpers) < MAX_HELPERS and (stat := tree.stat_of(pid)) is not None and not stat.has_executed:
-        if not (children := tree.children_of(pid)) or tree.marker_of(pid) == container_id:  # that is a zygote's child
+        if not (children := tree.children_of(pid)):
             break
         helpers[pid] = stat
         pid = children[0]  # the later ones are orphans that init has adopted

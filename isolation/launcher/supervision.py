@@ -51,7 +51,6 @@ from .spawn import read_report, spawn
 from .stop_hooks import StopHooks, hook_of
 from .stopping import helpers_and_command, receivers
 from .wire import MAX_CONTAINERS
-from .zygotes import Zygotes
 
 PATIENCE_S = 0.02
 """How long a launch waits for reports. Most children need less, so that few are starting at once."""
@@ -124,7 +123,6 @@ class Watcher:
         self._stop_hooks = StopHooks()
         self._output_relays = OutputRelays()
         self._child_peaks = ChildPeaks()
-        self.zygotes = Zygotes(say)
         self.reused = ContainerCache(say)
         self.adoption = Adoption(self._end, say)
         #: cgroup.events descriptor -> container waiting for its cgroup to empty. Poll for POLLPRI.
@@ -206,11 +204,8 @@ class Watcher:
             return
 
         self._record_start(container, pid)
-        if report < 0:
-            self.answer_again(container)
-        else:
-            self.starts.add(container, report)
-            self.on_reports(PATIENCE_S)
+        self.starts.add(container, report)
+        self.on_reports(PATIENCE_S)
 
     def _record_start(self, container: Container, pid: int) -> None:
         container.pid = pid
@@ -279,7 +274,7 @@ class Watcher:
 
     def _spawn_with_output(self, container: Container, program: Program, stdin: int = -1) -> tuple[int, int]:
         if not program.output_capacity_bytes:
-            return self.zygotes.spawn(program, stdin)
+            return spawn(program, stdin)
         with self._output_relays.start(container, program) as to_relay:
             return spawn(program, stdin, to_relay)
 
@@ -340,7 +335,6 @@ class Watcher:
                 container.main_gone = True
                 container.code = os.waitstatus_to_exitcode(status)
             else:
-                self.zygotes.pids.discard(pid)
                 container = self._strays.pop(pid, None)
                 if container is not None:
                     container.strays.discard(pid)
@@ -441,7 +435,7 @@ class Watcher:
     def _find_strays(self) -> None:
         """Find children that we did not start. Repeats until no new ones appear, because a process that exits during
         the scan leaves its children to us."""
-        others = {*self.zygotes.pids, *self.reused.helpers, *self._output_relays.containers}
+        others = {*self.reused.helpers, *self._output_relays.containers}
         # The count proves nothing while some main processes may be the children of runners.
         while self.reused.helpers or self._children.count() != len(self._mains) + len(self._strays) + len(others):
             listed = self._children.pids()
@@ -578,7 +572,7 @@ class Watcher:
     def _stop_command(self, container: Container) -> None:
         if container.main_gone or not container.command_pid:
             return  # what is left has been killed
-        helpers, command = helpers_and_command(container.pid, container.id)
+        helpers, command = helpers_and_command(container.pid)
         container.stopping = receivers(command, container.stop_signal)
         if len(container.stopping) > 1:  # tells the init of a pid namespace to outlast the shell
             for pid, stat in helpers.items():
@@ -608,13 +602,12 @@ class Watcher:
             self._changed[container.id] = container
         self.adoption.on_time()
         self.reused.on_time(now)
-        self.zygotes.on_time(now, self._mains.keys())
         is_long = self._log.size_bytes > COMPACT_ABOVE_BYTES + 2 * _RECORDS_BYTES * len(self.containers)
         self.sync.on_time(now, self._live_records() if is_long else None)
 
     def next_time(self) -> float | None:
         """When `on_time` or `flush` is due, on the monotonic clock."""
-        due = (self.adoption.look_again_at, self._log_retry_at, self.sync.next_time(), self.zygotes.next_time())
+        due = (self.adoption.look_again_at, self._log_retry_at, self.sync.next_time())
         of_helpers = (self.reused.next_time(), self._stop_hooks.next_time(), self._output_relays.next_time())
         times = [t for t in (*due, *of_helpers) if t is not None]
         if self._deadlines:

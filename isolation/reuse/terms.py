@@ -12,9 +12,7 @@ import msgpack
 from ..launcher import process_tree as tree
 from ..launcher.cgroup_members import CGROUP_MOUNT
 from ..launcher.program import SUPERVISION_FIELDS, Program, decode_program, encode_program
-from ..launcher.spawn import needs_fork
 from ..launcher.wire import pack
-from ..launcher.zygotes import has_zygote
 
 STARTED = "started"
 """With the pid of the task's main process."""
@@ -110,8 +108,8 @@ def _is_supported(program: Program) -> bool:
     confine = program.confine
     if not program.sets_only(REUSE_FIELDS) or (program.shortcut and has_pid_namespace(program)):
         return False
-    if not confine:  # the others start faster without a runner
-        return needs_fork(program) and not has_zygote(program)
+    if not confine:
+        return True
 
     supported = _IN_IMAGE if "overlay" in confine else _ON_HOST
     if any(confine[name] for name in confine.keys() - supported):

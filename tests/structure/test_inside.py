@@ -167,10 +167,6 @@ JOINS = {
     "reuse/terms.forbid_reuse": "a number in /proc",
     "host_paths/account_waits._look_at_home": "a number, in the agent's own directory",
     "host_paths/slow_starts.paths_of_program": "only to learn whether it answers, with the ids of the task's user",
-    "launcher/local_disks._absolute": "only to look where it leads",
-    "launcher/local_disks._is_local": "only to look where it leads",
-    "launcher/local_disks._is_program_local": "only to look where it leads",
-    "launcher/spawn.spawn": "stdout and stderr in the sandbox, opened without following a link",
     "launcher/spawn.resolve": "looking for a program in PATH, as the task's user, in its own root",
 }
 """Function -> what it joins, where that is harmless."""

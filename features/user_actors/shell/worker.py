@@ -14,7 +14,6 @@ from collections.abc import Callable
 from pathlib import Path
 from types import FunctionType, ModuleType
 
-import cloudpickle  # noqa: F401 - classes are pickled with it, and a zygote's workers share what it imports
 import msgspec
 import zmq
 

@@ -9,7 +9,6 @@ import os
 import pwd
 import shutil
 import signal
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -20,16 +19,12 @@ import pytest
 
 from mesos_actor.isolation.launcher.program import FIELDS, OutputFileFields, Program, Shortcut, encode_program
 from mesos_actor.isolation.launcher.shortcut import SHORTCUT_FIELDS, with_shortcut
-from mesos_actor.isolation.launcher.spawn import POSIX_SPAWN_FIELDS
-from mesos_actor.isolation.launcher.zygotes import ZYGOTE_FIELDS
 from mesos_actor.isolation.reuse.terms import REUSE_FIELDS
 from mesos_actor.protocol import environment
 from tests.isolation.launcher.launcher_host import Host, _until
 
 DECLARED = {
     "fork": FIELDS,
-    "posix_spawn": POSIX_SPAWN_FIELDS,
-    "zygote": ZYGOTE_FIELDS,
     "shortcut": SHORTCUT_FIELDS | {"shortcut"},
     "reuse": REUSE_FIELDS,
 }
@@ -45,7 +40,7 @@ read -r parent </proc/$PPID/comm
 [ "$parent" = mesos-runner ] && BY_REUSE=reuse
 [ -s "$top/task/cgroup.procs" ] && cgroup=joined
 cat >>"$top/task/seen" <<END
-paths=$BY_POSIX_SPAWN $BY_ZYGOTE $BY_SHORTCUT $BY_REUSE
+paths=$BY_SHORTCUT $BY_REUSE
 arguments=$*
 variable=$MESOS_SAMPLE
 directory=$(pwd -P)
@@ -66,22 +61,13 @@ trap 'echo signal=USR1 >>"$top/task/seen"; exit' USR1
 rm "$top/task/awaits_kill"
 while :; do sleep 0.01; done
 """
-WORKER = """
-import os, sys
-if __name__ == "__main__":
-    observer = __file__.replace("modules/worker.py", "observer")
-    os.execve("/bin/sh", ["sh", observer, *sys.argv[1:]], os.environ | {"BY_ZYGOTE": "zygote"})
-"""
 PATCHES = """
-from mesos_actor.isolation.launcher import spawn
 from mesos_actor.isolation.reuse import keeper, cache
 cache.PRICE = 0
 cache.SHORT_S = cache.MAX_AGE_S = 10_000
 keeper._find_own_cgroup = lambda _: "/dev/null"
-real = spawn.spawn_in_session
-spawn.spawn_in_session = lambda file, argv, env, *rest: real(file, argv, env | {"BY_POSIX_SPAWN": "posix_spawn"}, *rest)
 """
-"""The first task gets a reused container already, an ordinary file serves as a cgroup, and posix_spawn shows."""
+"""The first task gets a reused container already, and an ordinary file serves as a cgroup."""
 
 LEASE = 7
 
@@ -127,16 +113,12 @@ def samples(top: Path, base: Program) -> dict[str, Sample]:
 
 def base_program(top: Path, path: str) -> Program:
     """Return the simplest program that takes `path`. `Bench.observe` adds the shortcut."""
-    name = f"{environment.FORKABLE}worker" if path == "zygote" else "sh"
     env = {
         "PATH": "/usr/bin:/bin",
-        environment.PYTHON: f"{top}/python",
         environment.CONTAINER_ID: "c",
         environment.SANDBOX: f"{top}/task/sandbox",
     }
-    program = Program(["/bin/sh", "-c", f'exec /bin/sh {top}/observer "$@"', name], env, f"{top}/task/sandbox")
-    if path == "fork":
-        return program._replace(limits={"core": (0, 0)})
+    program = Program(["/bin/sh", "-c", f'exec /bin/sh {top}/observer "$@"', "sh"], env, f"{top}/task/sandbox")
     if path == "reuse":
         return program._replace(user=OWN_USER.pw_name, reuse="job", max_reused=50)
     return program
@@ -167,10 +149,7 @@ class Bench:
         self.top = top
         self._task = top / "task"
         (top / "observer").write_text(OBSERVER)
-        (top / "modules/__pycache__").mkdir(parents=True)  # a zygote ends when a directory of its modules changes
-        (top / "modules/worker.py").write_text(WORKER)
         (top / "wrapper").write_text('shift; WRAPPED=yes exec "$@"')
-        (top / "python").write_text(f'#!/bin/sh\nPYTHONPATH={top}/modules exec {sys.executable} "$@"')
         for file in (top, *top.iterdir()):
             file.chmod(0o755)
 
@@ -241,7 +220,7 @@ def bench() -> Iterator[Bench]:
 
 def test_every_field_has_a_sample() -> None:
     top = Path("/top")
-    base = base_program(top, "posix_spawn")
+    base = base_program(top, "fork")
     by_field = samples(top, base)
 
     assert by_field.keys() == FIELDS, "give each field of Program a line in `samples`"

@@ -36,7 +36,7 @@ def program(tmp_path: Path, *argv: str, **fields: Any) -> Program:
 
 def spawn(started: Program, stdin: int = -1) -> int:
     pid, report = begin(started, stdin)
-    if report >= 0 and (failure := read_report(report)):
+    if failure := read_report(report):
         os.waitpid(pid, 0)
         raise failure
     return pid
@@ -69,8 +69,7 @@ def test_script_without_an_interpreter_line_is_given_to_the_shell(tmp_path: Path
     assert output(program(tmp_path, "./here", "a")) == (0, "by the shell: a\n")
 
 
-@pytest.mark.parametrize("apart", [{}, {"limits": {"core": (0, 0)}}], ids=["posix_spawn", "fork"])
-def test_program_for_another_processor_is_called_that(tmp_path: Path, apart: dict[str, Any]) -> None:
+def test_program_for_another_processor_is_called_that(tmp_path: Path) -> None:
     """And not given to the shell, which would call it a syntax error."""
     with Path(sys.executable).open("rb") as file:
         own = bytearray(file.read(4_096))
@@ -81,29 +80,25 @@ def test_program_for_another_processor_is_called_that(tmp_path: Path, apart: dic
         (tmp_path / name).chmod(0o755)
 
         with pytest.raises(SpawnError, match=f"'./{name}': .* another processor than this host's {os.uname().machine}"):
-            spawn(program(tmp_path, f"./{name}", **apart))
+            spawn(program(tmp_path, f"./{name}"))
 
 
-@pytest.mark.parametrize("apart", [{}, {"limits": {"core": (0, 0)}}], ids=["posix_spawn", "fork"])
-def test_a_working_directory_of_its_own_holds_neither_program_nor_output_back(
-    tmp_path: Path, apart: dict[str, Any]
-) -> None:
+def test_a_working_directory_of_its_own_holds_neither_program_nor_output_back(tmp_path: Path) -> None:
     (tmp_path / "there").mkdir()
     (tmp_path / "there" / "here").write_text("#!/bin/sh\npwd\n")
     (tmp_path / "there" / "here").chmod(0o755)
 
-    assert output(program(tmp_path, "./here", chdir=f"{tmp_path}/there", **apart)) == (0, f"{tmp_path}/there\n")
+    assert output(program(tmp_path, "./here", chdir=f"{tmp_path}/there")) == (0, f"{tmp_path}/there\n")
     with pytest.raises(SpawnError, match="cannot enter the working directory '/not/there' on this host"):
-        spawn(program(tmp_path, "true", chdir="/not/there", **apart))
+        spawn(program(tmp_path, "true", chdir="/not/there"))
 
 
-@pytest.mark.parametrize("apart", [{}, {"limits": {"core": (0, 0)}}], ids=["posix_spawn", "fork"])
-def test_standard_input_is_empty_or_what_is_given(tmp_path: Path, apart: dict[str, Any]) -> None:
-    assert output(program(tmp_path, "cat", **apart)) == (0, "")
+def test_standard_input_is_empty_or_what_is_given(tmp_path: Path) -> None:
+    assert output(program(tmp_path, "cat")) == (0, "")
     reader, writer = os.pipe()
     os.write(writer, b"given")
     os.close(writer)
-    fed = program(tmp_path, "cat", input=True, **apart)
+    fed = program(tmp_path, "cat", input=True)
 
     assert output(fed, reader) == (0, "given")
     os.close(reader)

@@ -37,9 +37,8 @@ def test_a_spike_shows_without_any_sample(bench: RealBench) -> None:
     check_peak(bench, "spike-first", "data", is_sampled=False)
 
 
-@pytest.mark.parametrize("umask", [None, 0o027], ids=["spawned", "forked"])
-def test_the_launchers_memory_is_not_the_tasks(bench: RealBench, umask: int | None) -> None:
-    bench.send(LaunchContainer(own_id("echo"), FRAMEWORK, Command(("echo",), shell=True, umask=umask), Resources()))
+def test_the_launchers_memory_is_not_the_tasks(bench: RealBench) -> None:
+    bench.send(LaunchContainer(own_id("echo"), FRAMEWORK, Command(("echo",), shell=True), Resources()))
 
     statistics = bench.expect(ContainerExited).statistics
     assert statistics is not None and statistics.memory_peak_bytes == 0

@@ -11,34 +11,26 @@ from .jobs.hosting.release import RestoreRelease
 from .jobs.hosting.requests import Jobs
 from .jobs.hosting.sampling import Sampling
 from .jobs.hosting.takeover import Takeovers
-from .optional import has_feature
 from .pools.autoscaler import Autoscaler
 from .results.access import ResultsAccess
 from .results.workdirs import Workdirs
+from .slurm.query import JobQuery
+from .slurm.trial import TrialQuery
 
-
-def _master_extensions() -> tuple[type, ...]:
-    parts: list[type] = [
-        SchedulerProcesses,
-        Jobs,
-        DormantJobs,
-        Takeovers,
-        RestoreRelease,
-        Parents,
-        Sampling,
-        Autoscaler,
-        ResultsAccess,
-        Workdirs,
-        Recorder,
-        EndedJobs,
-    ]
-    if has_feature("slurm"):
-        from .slurm.query import JobQuery
-        from .slurm.trial import TrialQuery
-
-        parts += [JobQuery, TrialQuery]
-    return tuple(parts)
-
-
-MASTER_EXTENSIONS = _master_extensions()
+MASTER_EXTENSIONS: tuple[type, ...] = (
+    SchedulerProcesses,
+    Jobs,
+    DormantJobs,
+    Takeovers,
+    RestoreRelease,
+    Parents,
+    Sampling,
+    Autoscaler,
+    ResultsAccess,
+    Workdirs,
+    Recorder,
+    EndedJobs,
+    JobQuery,
+    TrialQuery,
+)
 """For `Master(extensions=)`. A part may use those before it."""

@@ -8,7 +8,6 @@ from functools import partial
 from typing import Any
 
 from ..actors.settings import MasterSettings
-from ..features.optional import has_feature
 from ..protocol.errors import ConfigError
 from ..protocol.resources.bundle import Resources
 from ..raft.node_settings import NodeSettings
@@ -30,6 +29,7 @@ from .checks import (
 )
 from .checks import registry as replicas
 from .checks.base import ClusterInvariant, Watch
+from .checks.user_actors import ActorInvariants
 from .cluster.agents import Runs
 from .cluster.cluster import SimCluster
 from .cluster.evictions import evict
@@ -144,9 +144,7 @@ def cluster(
     sim.agent_settings = agent or {}
     for _ in range(agents):
         sim.add_agent(resources, attributes, agent)
-    if invariants and has_feature("user_actors"):
-        from .checks.user_actors import ActorInvariants
-
+    if invariants:
         ActorInvariants(sim)
     if recorder is not None:
         sim.read_record = recorder.read

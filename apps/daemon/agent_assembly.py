@@ -19,18 +19,18 @@ from mesos_actor._version import __version__
 from ...actors.agent import Agent
 from ...features.curves.sampler import CurveSampler
 from ...features.history.accountant import Accountant
-from ...features.optional import has_feature
 from ...features.results.saver import Saver
 from ...features.results.shell.download import WorkdirsPort
 from ...features.results.workdirs import WorkdirRelay
+from ...features.slurm.shell.nodes.plain import plan_shortcut, plan_stand_in
+from ...features.slurm.shell.nodes.session import wrap_session
 from ...isolation.checks.factory import checks_port
 from ...isolation.composing import ComposingContainerizer, find, image_types_of
-from ...isolation.containerizer import Containerizer, ContainerizerConfig, FindShortcut
+from ...isolation.containerizer import Containerizer, ContainerizerConfig
 from ...isolation.devices.selection import GpuSelection
 from ...isolation.disk.sync import SyncPort
 from ...isolation.disk.volumes import VolumesPort, check_disks
-from ...isolation.exec_sessions.port import ExecPort, WrapSession
-from ...isolation.exec_sessions.stand_in import FindStandIn
+from ...isolation.exec_sessions.port import ExecPort
 from ...isolation.host_paths.rights import Hidden
 from ...isolation.host_resources import detect, measure
 from ...isolation.launcher.container import running_in
@@ -166,8 +166,8 @@ class AgentAssembly:
         sessions = ExecPort(
             work_dir,
             has_cgroups=choice.name == "cgroups",
-            find_stand_in=_load_stand_ins(),
-            wrap_session=_load_session_wrapper(),
+            find_stand_in=plan_stand_in,
+            wrap_session=wrap_session,
         )
         if config.http:
             from .agent_http import AgentHttp
@@ -271,7 +271,7 @@ class AgentAssembly:
                 hidden,
                 download_workdir=self._workdirs.download,
             ),
-            find_shortcut=_load_shortcuts(settings.hostname),
+            find_shortcut=partial(plan_shortcut, hostname=settings.hostname),
             find_address=ClusterAddress(self._cluster_hosts).get,
             rank_wrapper=(sys.executable, "-E", "-P", with_pmi.__file__),
         )
@@ -336,33 +336,3 @@ def _free_environments(work_dir: Path, missing_bytes: int) -> bool:
     from ...features.calls.shell.eviction import free_environments
 
     return free_environments(work_dir, missing_bytes)
-
-
-def _load_shortcuts(hostname: str) -> FindShortcut | None:
-    """Return the agent's `ContainerizerConfig.find_shortcut`."""
-    if not has_feature("slurm"):
-        return None
-
-    from ...features.slurm.shell.nodes.plain import plan_shortcut
-
-    return partial(plan_shortcut, hostname=hostname)
-
-
-def _load_stand_ins() -> FindStandIn | None:
-    """Return what the agent's `ExecPort` needs for the tasks that have taken those shortcuts."""
-    if not has_feature("slurm"):
-        return None
-
-    from ...features.slurm.shell.nodes.plain import plan_stand_in
-
-    return plan_stand_in
-
-
-def _load_session_wrapper() -> WrapSession | None:
-    """Return what gives a session in a Slurm job the job's variables."""
-    if not has_feature("slurm"):
-        return None
-
-    from ...features.slurm.shell.nodes.session import wrap_session
-
-    return wrap_session

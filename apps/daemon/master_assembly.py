@@ -27,9 +27,10 @@ from ...features.history.shell.port import HistoryPort, NoHistoryPort, Retention
 from ...features.jobs.hosting.notifier import Notifier
 from ...features.jobs.shell.mail import NoticesPort
 from ...features.jobs.shell.port import SchedulersPort
-from ...features.optional import has_feature
 from ...features.pools.shell.port import ProvidersPort
 from ...features.results.shell.port import ResultsPort
+from ...features.slurm.mailer import Mailer
+from ...features.slurm.shell.mail.port import MailPort
 from ...protocol.errors import ConfigError
 from ...protocol.messages.access import PublishedKeys
 from ...protocol.messages.history import TaskHistory
@@ -169,9 +170,6 @@ class MasterAssembly:
         runtime.add_port("providers", ProvidersPort(lambda: self._transport().keys, self._master_addresses))
         if self.config.mail_program:
             runtime.add_port("notices", NoticesPort(str(self.config.mail_program)))
-        if self.config.mail_program and has_feature("slurm"):
-            from ...features.slurm.shell.mail.port import MailPort
-
             runtime.add_port("mail", MailPort(str(self.config.mail_program)))
         runtime.spawn("master", partial(self._master, runtime))
 
@@ -186,11 +184,7 @@ class MasterAssembly:
         share_permille = settings.max_outstanding_share_permille
         extensions = MASTER_EXTENSIONS
         if self.config.mail_program:
-            extensions = (*extensions, Notifier)
-        if self.config.mail_program and has_feature("slurm"):
-            from ...features.slurm.mailer import Mailer
-
-            extensions = (*extensions, Mailer)
+            extensions = (*extensions, Notifier, Mailer)
 
         if self.config.http:
             measure = partial(of_leader, runtime, self._registry, self._history)

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import msgspec
 
+from ...features.job_extensions import load_schedulers
 from ...features.jobs.hosting.runner import SchedulerRunner
 from ...features.jobs.shell.cron_schedule import CronSchedule
 from ...features.jobs.shell.port import ProcessConfig
-from ...features.optional import load_schedulers
 from ...isolation import zygote
 from ...isolation.portable_calls import pidfd_open
 from ...runtime.logs import Log, make_log

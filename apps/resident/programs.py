@@ -10,7 +10,6 @@ import atexit
 import sys
 import threading
 
-from ...features.optional import has_feature
 from .. import cli
 from .front import SERVED
 
@@ -25,9 +24,8 @@ def load() -> None:
     _import_late_modules()
     codec.build_frame_decoder()
     _rehearse()
-    if has_feature("slurm"):
-        _load_slurm()
-        _rehearse_slurm()
+    _load_slurm()
+    _rehearse_slurm()
 
 
 def _build_commands() -> None:

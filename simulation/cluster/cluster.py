@@ -18,7 +18,7 @@ otherwise. A run is determined by the arguments, the seed and the plan; the inva
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import Any, TypeVar, overload
 
 from ...actors.actor import SECOND_US
 from ...actors.executor import Executor
@@ -28,8 +28,9 @@ from ...actors.scheduling import SchedulerCore
 from ...actors.settings import AgentSettings, MasterSettings
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.history.shell.port import Retention
-from ...features.optional import has_feature
 from ...features.pools.survey import describe_host
+from ...features.user_actors.api import checked_name
+from ...features.user_actors.supervisor import NamespaceSpec
 from ...protocol.errors import ConfigError
 from ...protocol.ids import AgentId, ContainerId, FrameworkId, Node, TaskId
 from ...protocol.resources.bundle import Attributes, Resources
@@ -49,11 +50,8 @@ from .fault_builder import Faults
 from .frameworks import SimFramework
 from .masters import SimMaster
 from .play import Play
+from .user_actors import SimActors, SimProgram
 from .workload import AnyStep
-
-if TYPE_CHECKING:
-    from .user_actors import SimProgram
-
 
 F = TypeVar("F", bound=Framework)
 
@@ -96,10 +94,7 @@ class SimCluster:
         self.executors = SimExecutors(world)
         self.cloud = SimCloud(world, self._boot)
         """The provider of all pools."""
-        if has_feature("user_actors"):
-            from .user_actors import SimActors
-
-            self.user_actors = SimActors(world, self.executors)
+        self.user_actors = SimActors(world, self.executors)
         self.final_checks: list[Callable[[], None]] = []
         """Called by `check`. Each raises InvariantViolation when something does not hold."""
         self.when_agent_added: list[Callable[[SimAgent], None]] = []
@@ -278,9 +273,6 @@ class SimCluster:
             role: As for `Cluster`.
             principal: The user whose key it has.
         """
-        from ...features.user_actors.api import checked_name
-        from ...features.user_actors.supervisor import NamespaceSpec
-        from .user_actors import SimProgram
 
         spec = NamespaceSpec(checked_name("namespace", namespace), role)
         return SimProgram(self.user_actors, [master.address for master in self.masters], spec, principal)

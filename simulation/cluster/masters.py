@@ -14,9 +14,9 @@ from typing import Any, NamedTuple, TypeVar, cast
 from ...actors.framework import Framework
 from ...actors.master import Master
 from ...features.history.shell.port import HistoryPort, Retention
+from ...features.job_extensions import load_schedulers
 from ...features.jobs.hosting.runner import SchedulerRunner
 from ...features.jobs.shell.cron_schedule import CronSchedule
-from ...features.optional import load_schedulers
 from ...features.results.shell.port import ResultsPort
 from ...isolation.disk.fullness import Space
 from ...protocol.ids import Address, Principal, Term, address, local

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from ...actors.actor import SECOND_US
-from ...features.optional import has_feature
 from ..cluster import workload
 from ..cluster.workload import AnyStep
 from ..runs.trial import ClusterShape, Trial
@@ -136,8 +135,7 @@ def _draw_mishap(rng: random.Random, shape: ClusterShape, interface: Interface) 
 
 def draw_interface_run(seed: int, name: str = "") -> Trial:
     """Return the run of a seed for the interface with this name in `INTERFACES`, or else for a random interface."""
-    names = [turn for turn in TURNS if turn != "slurm" or has_feature("slurm")]
-    interface = INTERFACES[name or random.Random(f"which interface {seed}").choice(names)]
+    interface = INTERFACES[name or random.Random(f"which interface {seed}").choice(TURNS)]
     rng = random.Random(f"interface {seed}")
     shape = ClusterShape(masters=rng.choice((1, 1, 1, 3)), agents=rng.choice((2, 3)), cpus=2, has_ports=True)
     length_us = interface.length_s * SECOND_US

@@ -12,7 +12,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
-from ...features.optional import has_feature
 from ..cluster import workload
 from ..cluster.workload import AnyStep
 from ..runs.trial import ClusterShape, Trial
@@ -284,8 +283,7 @@ def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
     trial = _with_steps(trial, *short_work.draw_updates(random.Random(f"updates {trial.seed}"), trial.work, bad_us))
     if rng := sometimes("onlooker", 0.5):
         trial = _with_steps(trial, workload.LookAround(rng.randrange(bad_us)))
-    rng = sometimes("actors", 0.15)
-    if rng and has_feature("user_actors"):
+    if rng := sometimes("actors", 0.15):
         calls = 3 * bad_us // SECOND_US
         trial = _with_steps(trial, workload.UseActors(rng.randrange(3 * SECOND_US), calls, rng.random() < 0.3))
     return replace(trial, shape=shape)

@@ -12,7 +12,6 @@ from typing import Any
 
 import msgspec
 
-from ...features.optional import has_feature
 from ...protocol.ids import Address, node_of
 from ...protocol.messages.lane import LaneFrame
 from ...protocol.messages.scheduler import Accept, Update
@@ -96,7 +95,7 @@ def concerning(world: World, text: str) -> list[Told]:
         elif event.host in named and event.kind in ("start", "exit", "failed", "crash", "stop"):
             told.append(Told(event.time_us, event.host, event.host, f"{event.kind} {event.detail}".strip()))
 
-    if frames and has_feature("user_actors"):
+    if frames:
         told += _calls_of_actors(world, frames, about)
     for callback in world.callbacks.newest:
         is_about_it = any(f"'{word}'" in repr(callback.arguments) for word in about)

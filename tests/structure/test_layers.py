@@ -240,7 +240,6 @@ def test_pure_modules_import_nothing_that_touches_the_world() -> None:
     allowed |= {_name(path) for path in _pure_modules()}
     only_in = {
         "features/user_actors/value_types.py": {"datetime", "pathlib", "uuid"},  # for their types
-        "features/optional.py": {"importlib.util"},  # to ask whether a feature is there
         "features/mesos_api/master/prometheus.py": {"prometheus_client"},  # for its formats
     }
     impure = []

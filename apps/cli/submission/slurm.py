@@ -9,7 +9,6 @@ from typing import Annotated
 
 from typer import Argument
 
-from ....features.optional import has_feature
 from ..options import Subcommands
 from ..output import fail, note
 
@@ -22,8 +21,6 @@ def install(
     Programs that find these commands treat this cluster as a Slurm cluster. A real Slurm's commands are never replaced.
     To uninstall, delete the files.
     """
-    if not has_feature("slurm"):
-        fail("this installation lacks features/slurm; install a complete mesos-actor")
     from ....features.slurm.shell.commands import COMMANDS, is_ours, write_commands
 
     directory = directory.expanduser().absolute()

@@ -10,6 +10,7 @@ import msgspec
 from ....protocol import instructions
 from ....protocol.errors import InvalidInput, NotFound
 from ....runtime.connection import Connection
+from ...job_extensions import load_origin
 from ...jobs.batch.scheduler import with_changes
 from ...jobs.cron import SPEC_KEY
 from ...jobs.hosting.submission import Submission
@@ -19,7 +20,6 @@ from ...jobs.specs.definition import definition_text
 from ...jobs.specs.jobs import batch_spec
 from ...jobs.specs.services import service_spec
 from ...jobs.summary import CRON_LABEL, has_ended, submitted_kind
-from ...optional import load_origin
 from . import jobs
 from .advice import apply_time_limits
 

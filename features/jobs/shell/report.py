@@ -16,7 +16,7 @@ from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavail
 from ....protocol.messages.history import QueryHistory
 from ....runtime.agent_client import SandboxClient
 from ....runtime.client import Client, new_id
-from ...optional import load_origin
+from ...job_extensions import load_origin
 from ..report.builder import ReportBuilder, Sources
 from ..report.failures import TAIL_BYTES, FailedTask, Sample, TaskKey, last_line
 from ..report.instances import BatchLog

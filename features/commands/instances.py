@@ -1,6 +1,10 @@
 """The scheduler of `mesos-actor run`: a batch of one group, whose output comes here.
 
 Its rules are a batch's, except that a kill by a person is a failure. A single instance can get an input.
+
+A pipe cannot take bytes back, so it gets the standard output of only one attempt of each instance. Once a byte has gone
+into the pipe, the instance does not run again. Once the instance is to run again, what still arrives of the old attempt
+is left out. The ranks of a gang run again together, so one rank's byte decides for all.
 """
 
 from __future__ import annotations
@@ -31,6 +35,10 @@ MAX_UNREAD = 2_000
 """Nothing is launched while the output of this many instances waits to be read."""
 INTERRUPT = "interrupt"
 """Post this to end every task (Ctrl-C), and again to stop waiting for that."""
+PIPED = (
+    "standard output has already gone into a pipe or a file, where another attempt would repeat it; "
+    "run the command again, or use --stdout FILE, which each attempt begins anew"
+)
 
 
 class FailedInstance(NamedTuple):
@@ -81,6 +89,8 @@ class InstanceScheduler(AttendedEngine):
         self.has_expired = False
         self.feeder: Feeder | None = None
         self._wanted_streams = tuple(stream for stream in STREAMS if getattr(self.task_spec, stream) != DISCARD)
+        #: The unfinished instances whose standard output has gone into a pipe.
+        self._piped: set[int] = set()
         self._awaiting_retry: dict[Instance, CommandRun] = {}
 
     def feed(self, read: Callable[[int], None], repeatable: bool, typed: bool) -> None:
@@ -117,6 +127,19 @@ class InstanceScheduler(AttendedEngine):
 
     def output_ended(self, index: int) -> None:
         """The instance has ended, and no more of its output follows."""
+        self._piped.discard(index)
+
+    def admit_to_pipe(self, index: int, attempt: Attempt, chunk: Chunk) -> bool:
+        """Ask this before standard output goes where it cannot be taken back. Returns False if it must be left out."""
+        if attempt.next is not None or (self.task_spec.name, index) in self._awaiting_retry:
+            return False
+        if chunk.data:
+            self._piped.add(index)
+        return True
+
+    def _has_piped(self, instance: Instance) -> bool:
+        _, index = instance
+        return bool(self._piped) if self.task_spec.gang else index in self._piped
 
     # -- news from the engine ---------------------------------------------------------------------------------------
 
@@ -143,13 +166,20 @@ class InstanceScheduler(AttendedEngine):
         self.tell(f"{location.hostname} is unreachable; {location.task_id} goes on if that host returns in time")
 
     def may_replace(self, instance: Instance) -> bool:
+        if self._has_piped(instance):
+            return False
         return self.feeder is None or not self.feeder.obstacle_to_retry()
 
     def may_run_again(self, instance: Instance, end: AttemptEnd) -> bool:
         attempt = self._attempt_of(instance)
+        assert attempt.end is not None
+        if self._has_piped(instance):
+            refusal = f"{attempt.location.task_id} is not run again: {PIPED}"
+            self.tell(refusal)
+            self.state.failure = self.state.failure or f"failed: {attempt.end.message}; {refusal}"
+            return False
         if attempt.never_started:
             return True
-        assert attempt.end is not None
 
         obstacle = self.feeder.obstacle_to_retry() if self.feeder else ""
         if obstacle and attempt.end.state is CommandState.FAILED:  # the run ends with the command's own status
@@ -161,6 +191,8 @@ class InstanceScheduler(AttendedEngine):
             self.tell(f"rank {rank}: {end}; the whole gang runs again")
         elif attempt.end.state is CommandState.LOST:
             self.tell(f"{attempt.location.task_id} is lost, {attempt.end_state}; it is run again elsewhere")
+        elif self.follows:
+            self.tell(f"{attempt.location.task_id} is run again: {attempt.end.message}")
         return not obstacle
 
     def instance_requeued(self, instance: Instance) -> None:

@@ -55,9 +55,7 @@ def _create(stack: ExitStack, file: OutputFileFields, lease: int) -> int:
         with suppress(FileExistsError):
             os.mkdir(folder, dir_fd=directory)
         directory = held(os.open(folder, _DIRECTORY | os.O_NOFOLLOW, dir_fd=directory))
-    flags = _NEW_FILE
-    series = _part(file.get("series", ""))
-    is_continued = os.access(series, os.F_OK, dir_fd=marker)
+    earlier_name = _part(file.get("earlier_name", ""))
     earlier = None
     with suppress(FileNotFoundError):
         earlier = os.lstat(name, dir_fd=directory)
@@ -68,15 +66,12 @@ def _create(stack: ExitStack, file: OutputFileFields, lease: int) -> int:
 
     if earlier is not None and stat.S_ISREG(earlier.st_mode):
         mode = _mode_like(earlier)
-        if is_continued and earlier.st_nlink == 1:
-            flags = flags & ~os.O_EXCL | os.O_NOFOLLOW | os.O_NONBLOCK  # it may be a link or a pipe by now
-        else:
-            with suppress(FileNotFoundError):
-                os.unlink(name, dir_fd=directory)  # an attempt on a lost agent may still be writing to it
-    descriptor = held(os.open(name, flags, mode, dir_fd=directory))
-    os.set_blocking(descriptor, True)
-    if series and not is_continued:
-        held(os.open(series, _NEW_FILE, 0o666, dir_fd=marker))
+        with suppress(FileNotFoundError):  # never truncated: an attempt on a lost agent may still be writing to it
+            if earlier_name and earlier.st_size:
+                os.rename(name, earlier_name, src_dir_fd=directory, dst_dir_fd=directory)
+            else:
+                os.unlink(name, dir_fd=directory)
+    descriptor = held(os.open(name, _NEW_FILE, mode, dir_fd=directory))
     held(os.open(_part(file["receipt"]), _NEW_FILE, 0o666, dir_fd=marker))
     return descriptor
 

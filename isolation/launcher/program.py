@@ -34,7 +34,7 @@ class OutputFileFields(TypedDict):
     name: str
     marker: str
     receipt: str
-    series: NotRequired[str]
+    earlier_name: NotRequired[str]
 
 
 class Shortcut(NamedTuple):

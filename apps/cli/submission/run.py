@@ -25,7 +25,7 @@ from ....features.commands.runs import Attempt, Chunk
 from ....features.job_client.shell import advice, own_variables
 from ....features.job_client.shell.local_files import checked_batch, with_local_files
 from ....features.jobs.batch.attempts import InstanceRecord
-from ....features.jobs.batch.output_names import DISCARD, file_name
+from ....features.jobs.batch.output_names import DISCARD, earlier_name, file_name
 from ....features.jobs.batch.records import Instance
 from ....features.jobs.shell.time_limits import ask_time_limit
 from ....features.jobs.shell.watchdog import Watchdog
@@ -51,7 +51,7 @@ from .task_options import (
     with_task_options,
     without_spec_location,
 )
-from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput
+from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput, is_output_collected
 
 if TYPE_CHECKING:
     from ....features.job_client.shell.output_files import AttemptOutput
@@ -91,15 +91,27 @@ def _tell(text: str) -> None:
 
 
 class _SavedFile:
-    """A file of --stdout or --stderr. An instance's attempts continue it until one of them fails."""
+    """What one attempt writes to a file of --stdout or --stderr."""
 
-    def __init__(self, name: str, failures: int) -> None:
-        self.name = name
-        #: The instance's failures when the file was begun.
-        self.failures = failures
-        #: The attempts whose output belongs in it.
-        self.writers: set[TaskId] = set()
+    def __init__(self, name: str) -> None:
+        self.path = Path(name)
+        #: Whether it cannot be set aside for the next attempt, like `/dev/stdout` and `>(gzip)`.
+        self.is_pipe = False
         self.is_broken = False
+
+    def begin(self, earlier: _SavedFile | None, receipt: str) -> None:
+        """Empty the file. The `earlier` attempt, whose output may still arrive, moves to another. Raises OSError."""
+        if earlier is not None and not earlier.is_pipe:
+            earlier.path = self.path.with_name(earlier_name(self.path.name, receipt))
+            if self.path.is_file() and self.path.stat().st_size:
+                self.path.replace(earlier.path)
+                self.path.touch(earlier.path.stat().st_mode & 0o777)
+            else:
+                earlier.path.unlink(missing_ok=True)  # another run has left it
+
+        self.path.parent.mkdir(parents=True, exist_ok=True)
+        self.path.write_bytes(b"")
+        self.is_pipe = self.path.is_symlink() or not self.path.is_file()
 
 
 class Foreground(InstanceScheduler):
@@ -108,6 +120,7 @@ class Foreground(InstanceScheduler):
     def __init__(self, spec: BatchSpec, timeout_s: float) -> None:
         super().__init__(spec, _tell)
         self.output = TaskOutput(several=self.count > 1)
+        self._is_collected = is_output_collected()
         self.timeout_s = timeout_s
         #: Whether output was lost for a reason other than the user's output limit.
         self.output_lost = False
@@ -125,8 +138,8 @@ class Foreground(InstanceScheduler):
         self._is_resubscribing = False
         self._told_s = 0.0
         self._told_reason = ""
-        #: For each instance whose output is not complete: its files by name, and its tasks whose output was shown.
-        self._files: dict[int, dict[str, _SavedFile]] = {}
+        #: For each instance whose output is not complete: its files by name and task, and its tasks that were shown.
+        self._files: dict[int, dict[str, dict[TaskId, _SavedFile]]] = {}
         self._shown_tasks: dict[int, list[TaskId]] = {}
         #: The files of --output-file that finished tasks have left.
         self.declared: list[AttemptOutput] = []
@@ -317,14 +330,21 @@ class Foreground(InstanceScheduler):
             self.declared += declared_parts(task, self.task_spec.fetched_files(), values)
 
     def output_arrived(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
-        self._report_gaps(attempt, stream, chunk)
-
         task_id = attempt.location.task_id
         name = self._file_name(index, task_id, stream)
+        file = self._files.get(index, {}).get(name, {}).get(task_id)
+
+        # Standard error is for people, and has our own notes between the attempts.
+        is_piped = stream == "stdout" and (file.is_pipe if file else self._is_collected)
+        if is_piped and not self.admit_to_pipe(index, attempt, chunk):
+            return
+
+        self._report_gaps(attempt, stream, chunk)
         if not name:
             self._show(index, task_id, stream, chunk.data)
-        elif task_id in self._files[index][name].writers:
-            self._save(self._files[index][name], chunk.data, "ab")
+        elif file is not None and chunk.data and not file.is_broken:
+            with self._saving(file), file.path.open("ab") as opened:
+                opened.write(chunk.data)
 
     def _report_gaps(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:
         task_id = attempt.location.task_id
@@ -375,6 +395,7 @@ class Foreground(InstanceScheduler):
         return super()._is_done() and not self.output.is_stalled
 
     def output_ended(self, index: int) -> None:
+        super().output_ended(index)
         self._files.pop(index, None)
         for task_id in self._shown_tasks.pop(index, ()):
             self.output.end_task(task_id)
@@ -392,26 +413,22 @@ class Foreground(InstanceScheduler):
             if name in ("", DISCARD):
                 continue
 
-            files = self._files.setdefault(index, {})
-            failures = self.state.instances[self.task_spec.name, index].failures
-            if name not in files or files[name].failures != failures:
-                files[name] = _SavedFile(name, failures)
-                self._save(files[name], b"", "wb")
-            files[name].writers.add(task_id)
+            attempts = self._files.setdefault(index, {}).setdefault(name, {})
+            if task_id not in attempts:  # both streams may have the name
+                earlier = next(reversed(attempts.values()), None)
+                file = attempts[task_id] = _SavedFile(name)
+                with self._saving(file):
+                    file.begin(earlier, f"{task_id}.{stream}")
 
-    def _save(self, file: _SavedFile, data: bytes, mode: str) -> None:
-        """Write to an output file. An error is reported once, and the task continues."""
-        if file.is_broken:
-            return
-        path = Path(file.name)
+    @contextlib.contextmanager
+    def _saving(self, file: _SavedFile) -> Iterator[None]:
+        """An error of an output file is reported once, and the task continues."""
         try:
-            path.parent.mkdir(parents=True, exist_ok=True)
-            with path.open(mode) as opened:
-                opened.write(data)
+            yield
         except OSError as error:
             file.is_broken = True
             self.output_lost = True
-            _tell(f"{file.name}: {error.strerror}; the task's output is not saved there: mesos-actor logs")
+            _tell(f"{file.path}: {error.strerror}; the task's output is not saved there: mesos-actor logs")
 
     # -- the end ----------------------------------------------------------------------------------------------------
 
@@ -486,6 +503,8 @@ class Interactive(Foreground):
     def state_changed(self, index: int, state: CommandState, location: CommandLocation) -> None:
         super().state_changed(index, state, location)
         if state is CommandState.RUNNING:
+            if self._is_collected:  # the terminal's session writes at once, and not through `output_arrived`
+                self._piped.add(index)
             self._terminal_of(location.task_id).attach(self._cluster, location)
 
     def output_arrived(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:

@@ -180,6 +180,11 @@ def _await_room(path: str, deadline_s: float) -> int:
     return select.PIPE_BUF
 
 
+def is_output_collected() -> bool:
+    """Whether our standard output is kept or processed, as by a pipe or a file, and not only shown or discarded."""
+    return sys.stdout is not None and not stat.S_ISCHR(os.fstat(1).st_mode)
+
+
 class TaskOutput:
     """Writes task output to our standard output and error. With `several`, each line is labelled with its task.
 

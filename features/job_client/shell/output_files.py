@@ -7,7 +7,7 @@ without a receipt from the sandboxes, and removes the marker when the batch has 
 The patterns come back from the cluster, in a label of the batch. So `wait` writes only below a directory that its user
 names, or whose marker this user has made for this batch.
 
-Of a batch that was run again, each instance's files are those of the newest attempt that has run the instance.
+A file holds only the newest attempt of its instance, also if the whole batch was run again.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ from ...commands.runs import may_have_written
 from ...jobs.batch.order import PART_FINISHED
 from ...jobs.batch.output_names import (
     DISCARD,
+    earlier_name,
     file_name,
     locate,
     name_values,
@@ -90,8 +91,6 @@ class OutputPlan(msgspec.Struct, frozen=True):
     groups: dict[str, GroupOutput]
     fetched: dict[str, list[tuple[str, str]]] = {}
     """Group -> its `TaskSpec.fetched_files`."""
-    retrying: tuple[str, ...] = ()
-    """The groups that have retries."""
     items: Items | None = {}
     """Of the groups whose patterns need them; None if only the markers have them."""
 
@@ -107,7 +106,7 @@ class OutputPlan(msgspec.Struct, frozen=True):
 
 
 class AttemptOutput(NamedTuple):
-    """What one attempt adds to the file `name` below `directory`: its `streams`, or the sandbox's `source`."""
+    """What one attempt has for the file `name` below `directory`: its `streams`, or the sandbox's `source`."""
 
     task: LocatedTask
     directory: str
@@ -115,8 +114,6 @@ class AttemptOutput(NamedTuple):
     receipt: str
     streams: tuple[str, ...] = ()
     source: str = ""
-    is_replaced: bool = False
-    """Whether the next attempt starts the file anew."""
 
     @property
     def instance(self) -> str:
@@ -136,7 +133,7 @@ def declared_parts(
     for number, (source, target) in enumerate(fetched):
         directory, name = locate(target, values)
         receipt = f"{task['task_id']}.file-{number}"
-        yield AttemptOutput(task, directory, name, receipt, source=file_name(source, values), is_replaced=True)
+        yield AttemptOutput(task, directory, name, receipt, source=file_name(source, values))
 
 
 async def fetch_declared(client: Client, parts: list[AttemptOutput]) -> bool:
@@ -163,7 +160,6 @@ def _make_plan(spec: BatchSpec) -> OutputPlan:
 
     groups = {}
     fetched = {}
-    retrying = []
     items = {}
     for group in spec.task:
         if not group.output_patterns():
@@ -174,11 +170,9 @@ def _make_plan(spec: BatchSpec) -> OutputPlan:
 
         if group.output_files:
             fetched[group.name] = group.fetched_files()
-        if group.retries and not (group.requeues or group.gang):
-            retrying.append(group.name)
         if PLACEHOLDER.search(str((group.stdout, group.stderr, group.fetched_files()))):
             items[group.name] = group.each
-    return OutputPlan(f".mesos-actor-{new_id()}", groups, fetched, tuple(retrying), items)
+    return OutputPlan(f".mesos-actor-{new_id()}", groups, fetched, items)
 
 
 def submit_batch(spec: BatchSpec, submission: Submission, send: Callable[[Submission], str]) -> str:
@@ -281,14 +275,12 @@ class _BatchFiles:
         return written_s >= self._began_s - CLOCK_SLACK_S
 
     def by_path(self, parts: list[AttemptOutput]) -> dict[Path, list[AttemptOutput]]:
-        """Return the parts that each file consists of."""
+        """Return the attempts that have each file's name, oldest first. The file is the last one's."""
         files: dict[Path, list[AttemptOutput]] = {}
         for part in parts:
             receipts = self.receipts[Path(part.directory)] or ()
             if part.receipt in receipts or may_have_written(part.task["state"], part.task["reason"]):
-                path = self.path_of(part)
-                earlier = files.get(path, [])
-                files[path] = [part] if earlier and earlier[-1].is_replaced else [*earlier, part]
+                files.setdefault(self.path_of(part), []).append(part)
         return files
 
 
@@ -311,7 +303,7 @@ async def fetch(client: Client, attempts: Sequence[JobRow], output_dir: Path | N
     outdated: dict[Path, list[_Outdated]] = {}
     for files in found:
         for path, parts in files.by_path(files.outdated).items():
-            outdated.setdefault(path, []).append(_Outdated(files, parts))
+            outdated.setdefault(path, []).append(_Outdated(files, parts[-1]))
 
     is_whole = True
     for files in found:
@@ -337,7 +329,7 @@ class _Outdated(NamedTuple):
     """A file that a later attempt has made anew."""
 
     files: _BatchFiles
-    parts: list[AttemptOutput]
+    part: AttemptOutput
 
 
 class _Fetcher:
@@ -366,7 +358,7 @@ class _Fetcher:
                 if files.output_dir is None:
                     await self._fetch_in_place(path, parts)
                 else:
-                    await self._fetch_copy(path, parts, files.output_dir)
+                    await self._fetch_copy(path, parts[-1], files.output_dir)
             except MesosActorError as error:
                 self._problems.append(f"{path}: {error}")
                 self._has_lost_results |= isinstance(error, ResultLost)
@@ -401,52 +393,53 @@ class _Fetcher:
         marker = directory / self._files.plan.marker
         is_newer = _is_newer(path, _ended_s(last.task), marker)
         if not is_newer or _incomplete_origin(path) or (path.is_dir() and not await _is_lost(self._client, last)):
-            await self._fetch_to(path, parts, receipts, directory)
+            if any(part.streams and part.receipt in receipts for part in parts):
+                _keep_earlier_output(path, last)
+            await self._fetch_to(path, last, directory)
         with _writing(), contextlib.suppress(FileNotFoundError):  # another `wait` has removed the marker
             (marker / last.receipt).touch()
 
-    async def _fetch_copy(self, path: Path, parts: list[AttemptOutput], output_dir: Path) -> None:
+    async def _fetch_copy(self, path: Path, part: AttemptOutput, output_dir: Path) -> None:
         """The job's owner has chosen the names, so no file is replaced unless it is this job's own."""
         if path.name.casefold().startswith(PREFIX):  # such a file could mark another folder as this job's own
             raise MesosActorError(f"a name that begins with {PREFIX} is reserved; see: mesos-actor files cp")
 
-        if os.path.lexists(path) and _incomplete_origin(path) != parts[-1].origin:
-            if not self._has_ended or await self._has_content(path, parts, output_dir):
+        if os.path.lexists(path) and _incomplete_origin(path) != part.origin:
+            if not self._has_ended or await self._has_content(path, part, output_dir):
                 return
             if not await self._is_outdated(path, output_dir):
                 raise MesosActorError("another file has this name; remove that file, or choose another --output-dir")
 
         try:
-            await self._fetch_to(path, parts, set(), output_dir)
+            await self._fetch_to(path, part, output_dir)
         except MesosActorError:
-            if self._files.is_here(parts[-1]):  # a log with a gap is kept, but must not pass for the whole log
+            if self._files.is_here(part):  # a log with a gap is kept, but must not pass for the whole log
                 os.utime(path)
             raise
 
-    async def _fetch_to(self, path: Path, parts: list[AttemptOutput], written: set[str], within: Path) -> None:
-        last = parts[-1]
-        if not last.source:
-            await _fetch_attempts(self._client, parts, written, path, within, self._silent_agents)
+    async def _fetch_to(self, path: Path, part: AttemptOutput, within: Path) -> None:
+        if not part.source:
+            await _fetch_file(self._client, part, path, within, self._silent_agents)
             return
 
         _make_parent(path, within)
-        with _writing(), marked_incomplete(path, last.origin):  # a declared file may be a folder
-            await _fetch_attempts(self._client, parts, written, path, within, self._silent_agents)
+        with _writing(), marked_incomplete(path, part.origin):  # a declared file may be a folder
+            await _fetch_file(self._client, part, path, within, self._silent_agents)
 
     async def _is_outdated(self, path: Path, output_dir: Path) -> bool:
-        for files, parts in self._outdated.get(path, ()):
-            if _incomplete_origin(path) == parts[-1].origin:
+        for files, part in self._outdated.get(path, ()):
+            if _incomplete_origin(path) == part.origin:
                 return True
             with contextlib.suppress(NotFound):  # nothing is left to compare the file with
-                if files.is_here(parts[-1]) or await self._has_content(path, parts, output_dir):
+                if files.is_here(part) or await self._has_content(path, part, output_dir):
                     return True
         return False
 
-    async def _has_content(self, path: Path, parts: list[AttemptOutput], output_dir: Path) -> bool:
+    async def _has_content(self, path: Path, part: AttemptOutput, output_dir: Path) -> bool:
         """For a file whose time proves nothing, as after `cp`. Raises MesosActorError if it cannot be compared."""
         with _writing(), TemporaryDirectory(prefix=".", dir=output_dir) as folder:
             fetched = Path(folder, "fetched")
-            await _fetch_attempts(self._client, parts, set(), fetched, output_dir, self._silent_agents)
+            await _fetch_file(self._client, part, fetched, output_dir, self._silent_agents)
             return _contains(path, fetched)
 
     def _tell_of_missing(self) -> None:
@@ -639,10 +632,9 @@ def _read_task_id(plan: OutputPlan, task_id: str) -> _TaskPlace | None:
 
 def _task_parts(plan: OutputPlan, task: LocatedTask, values: Mapping[str, str]) -> Iterator[AttemptOutput]:
     group = values["group"]
-    is_retried = task["state"] == "FAILED" and group in plan.retrying
     patterns = plan.groups[group]
     for file in output_files(patterns.stdout, patterns.stderr, plan.marker, values):
-        yield AttemptOutput(task, file.directory, file.name, file.receipt, file.streams, is_replaced=is_retried)
+        yield AttemptOutput(task, file.directory, file.name, file.receipt, file.streams)
     if task["state"] == "FINISHED":
         yield from declared_parts(task, plan.fetched.get(group, []), values)
 
@@ -671,46 +663,18 @@ def _is_newer(path: Path, ended_s: float, marker: Path) -> bool:
     return written_s > max(ended_s + SAME_TIME_S, submitted_s)
 
 
-async def _fetch_attempts(
-    client: Client, parts: list[AttemptOutput], written: set[str], path: Path, within: Path, silent: set[str]
-) -> None:
-    """Join `parts` in `path`, which holds those already whose receipts are in `written`. Raises MesosActorError if the
-    last one is missing, and, after writing the file, if the last one has a gap."""
-    if len(parts) == 1:
-        await _fetch_file(client, parts[0], path, within, silent)
+def _keep_earlier_output(path: Path, newest: AttemptOutput) -> None:
+    """Copy aside what an earlier attempt has written straight to `path`, because no sandbox has that output."""
+    _make_parent(path, Path(newest.directory))
+    if path.is_symlink() or not path.is_file():
         return
 
-    ended_s = _ended_s(parts[-1].task)
-    gap = None
-    is_joined = False
-    _make_parent(path, within)
     with _writing(), TemporaryDirectory(prefix=".", dir=path.parent) as folder:
-        joined = Path(folder, "joined")
-        if path.is_file() and not path.is_symlink():
-            joined.touch(path.stat().st_mode & 0o777)
-            if any(part.receipt in written for part in parts):
-                shutil.copyfile(path, joined)
-                # A log with a gap gets no receipt, so a repeated `wait` comes here again, and must not append twice.
-                is_joined = abs(path.stat().st_mtime - ended_s) < SAME_TIME_S
-
-        for part in (part for part in parts if part.receipt not in written):
-            piece = Path(folder, "piece")
-            piece.write_bytes(b"")
-            try:
-                await _fetch_file(client, part, piece, within, silent)
-            except MesosActorError as error:
-                if part is not parts[-1]:
-                    tell(f"{path} lacks output of the earlier attempt {part.task['task_id']}: {error}")
-                elif isinstance(error, _LogGap):
-                    gap = error
-                else:
-                    raise
-            if not is_joined:
-                with piece.open("rb") as source, joined.open("ab") as target:
-                    shutil.copyfileobj(source, target)
-        os.utime(joined.replace(path), (ended_s, ended_s))
-    if gap is not None:
-        raise gap
+        found = path.stat()
+        # A log with a gap gets no receipt, so a repeated `wait` comes here again, and finds the newest attempt.
+        if found.st_size and abs(found.st_mtime - _ended_s(newest.task)) >= SAME_TIME_S:
+            copy = Path(shutil.copy(path, folder, follow_symlinks=False))
+            copy.replace(path.with_name(earlier_name(path.name, newest.receipt)))
 
 
 def _make_parent(path: Path, within: Path) -> None:

@@ -19,6 +19,7 @@ OF_EACH = frozenset("at")
 """The placeholders that differ for each instance."""
 DISCARD = "/dev/null"
 """The only file that tasks may share."""
+MAX_NAME_BYTES = 255
 
 _PART = re.compile(r"%(\d{0,2})(.?)", re.DOTALL)
 """A width, and a letter."""
@@ -100,11 +101,25 @@ def _normalize(path: str) -> str:
     return "/".join(part for part in path.split("/") if part not in ("", "."))
 
 
+def earlier_name(path: str, receipt: str) -> str:
+    """Return the name that a file gets when the attempt and stream of `receipt`, such as `t.0.1.stdout`, replace it.
+    The name is hidden, so that `out/*` still matches one file for each instance."""
+    suffix = f".before-{receipt}"
+    hidden = f".{path.rpartition('/')[2]}".encode(errors="replace")
+    return hidden[: MAX_NAME_BYTES - len(suffix.encode())].decode(errors="ignore") + suffix
+
+
 def output_files(
-    stdout: str, stderr: str, marker: str, values: Mapping[str, str], failures: int = 0, *, for_array: bool = False
+    stdout: str,
+    stderr: str,
+    marker: str,
+    values: Mapping[str, str],
+    *,
+    is_repeated: bool = False,
+    for_array: bool = False,
 ) -> tuple[OutputFile, ...]:
-    """Return the files of one task for a group's two patterns. `values` are as for `file_name`. Attempts of an instance
-    continue each other's files while its number of `failures` stays the same. With `for_array`, the task is a
+    """Return the files of one task for a group's two patterns. `values` are as for `file_name`. `is_repeated`: an
+    earlier attempt may have written the files. With `for_array`, the task is a
     first attempt without an item, and the template of an array."""
     streams: dict[str, list[Literal["stdout", "stderr"]]] = {stdout: ["stdout"]}
     streams.setdefault(stderr, []).append("stderr")
@@ -113,9 +128,14 @@ def output_files(
     for pattern, joined in streams.items():
         if pattern not in ("", DISCARD):
             receipt = f"{values['task']}.{joined[0]}"
-            series = f"{values['group']}.{values['index']}.{joined[0]}-{failures}"
+            directory, name = locate(pattern, values)
+            earlier = earlier_name(name, receipt) if is_repeated else ""
             patterns = _array_patterns(pattern, values, joined[0]) if for_array else None
-            files.append(OutputFile(tuple(joined), *locate(pattern, values), marker, receipt, series, patterns))
+            files.append(
+                OutputFile(
+                    tuple(joined), directory, name, marker, receipt, array_patterns=patterns, earlier_name=earlier
+                )
+            )
     return tuple(files)
 
 
@@ -130,4 +150,4 @@ def _array_patterns(pattern: str, values: Mapping[str, str], stream: str) -> tup
 
     name = _normalize(_PART.sub(value, split_pattern(pattern)[1]))
     receipt = f"{escaped['task']}.{stream}"
-    return name, receipt, f"{receipt}-0"
+    return name, receipt, ""

@@ -441,7 +441,9 @@ class BatchState(BatchOrder):
         results = [result_pattern(source, values) for source, _ in spec.fetched_files()]
         files = task.command.output_files
         if self.spec.output_marker:
-            files = output_files(spec.stdout, spec.stderr, self.spec.output_marker, values, record.failures)
+            files = output_files(
+                spec.stdout, spec.stderr, self.spec.output_marker, values, is_repeated=record.restarts > 0
+            )
             results += (stream for file in files for stream in file.streams)
         return replace(task, command=replace(task.command, output_files=files, results=tuple(results)))
 

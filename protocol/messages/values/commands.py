@@ -69,9 +69,11 @@ class OutputFile(Value, frozen=True):
     receipt: Text
     """The name of an empty file that is created in the marker if the output is redirected."""
     series: Text = ""
-    """A second receipt, which several attempts share. If it exists already, the file is continued, not replaced."""
+    """Always empty. It only keeps its place in the records of 0.5.0, whose attempts continued each other's files."""
     array_patterns: tuple[Text, Text, Text] | None = None
     """`name`, `receipt` and `series` for the copies in an array, with `%a` or `%4a` for the index and `%%` for `%`."""
+    earlier_name: Text = ""
+    """An earlier file that is not empty is kept under this name, in the same folder. Without a name, it is deleted."""
 
 
 class Template(Value, frozen=True):

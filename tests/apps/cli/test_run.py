@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -176,18 +177,104 @@ def test_a_file_has_the_last_attempts_output_alone(count: int, tmp_path: Path) -
     assert Bench(runs, instances=count, cpus=0.1, retries=1, stdout=f"{tmp_path}/out/%a").status() == 0
     assert {path.name: path.read_text() for path in (tmp_path / "out").iterdir()} == {
         str(index): f"{index} 1" for index in range(count)
+    } | {f".{index}.before-t.{index}.1.stdout": f"{index} 0" for index in range(count)}
+
+
+CAUSES = ["preemption", "drain", "lost host", "reboot", "retry", "requeue", "time limit"]
+
+
+def interrupted_run(cause: str, first_output: bytes = b"old", **fields: Any) -> Bench:
+    """Return a run whose first attempt ends for this cause. A second one would print `new`."""
+    status = {"retry": 1, "requeue": 75}.get(cause, 0)
+    first = Run(duration_us=5_000_000 if status else None, stdout=first_output, exit_status=status)
+    fields |= {
+        "cpus": 4,
+        "retries": int(cause in ("retry", "reboot")),
+        "requeues": 1,
+        "time_limit": 9 * (cause == "time limit"),
+    }
+    later = {"t.0": first, "u.0": Run()}
+    agents = 1 if cause == "preemption" else 2
+    bench = Bench(lambda launch: later.get(launch.env[TASK_ID], Run(stdout=b"new")), agents, **fields)
+    bench.until_running()
+
+    agent = next(agent for agent in bench.sim.agents if agent.running())
+    if cause == "preemption":
+        urgent = batch_spec({"name": "u", "priority": 9, "task": [{"name": "u", "command": ["x"]}]})
+        bench.sim.add_framework(lambda: Foreground(urgent, 60), principal=bench.host.host.principal)
+    elif cause == "drain":
+        bench.sim.clients.ask(lambda operation_id: CordonAgent(operation_id, agent.agent_id, "", Drain(0)))
+    elif cause == "lost host":
+        agent.crash()
+    elif cause == "reboot":
+        agent.reboot(down_s=3)
+    return bench
+
+
+@pytest.mark.parametrize("cause", CAUSES)
+def test_a_command_whose_output_is_in_a_pipe_is_not_repeated(cause: str, capfd: Capture) -> None:
+    bench = interrupted_run(cause)
+
+    assert bench.status() != 0
+    written = capfd.readouterr()
+    assert written.out == "old"
+    assert "t.0.1" not in written.err
+    assert "t.0 is not run again" in written.err
+    assert "--stdout FILE" in bench.run.outcome
+
+
+@pytest.mark.parametrize("cause", CAUSES)
+def test_a_command_that_has_piped_nothing_is_repeated(cause: str, capfd: Capture) -> None:
+    assert interrupted_run(cause, first_output=b"").status() == 0
+    assert capfd.readouterr().out == "new"
+
+
+@pytest.mark.parametrize("cause", CAUSES)
+def test_a_file_is_begun_anew_and_the_earlier_attempt_stays_readable(cause: str, tmp_path: Path) -> None:
+    assert interrupted_run(cause, stdout=f"{tmp_path}/log").status() == 0
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {
+        "log": "new",
+        ".log.before-t.0.1.stdout": "old",
     }
 
 
-def test_an_attempt_that_follows_no_failure_continues_the_file(tmp_path: Path) -> None:
-    bench = Bench(
-        lambda one: Run(duration_us=9_000_000, stdout=b"%d" % attempt_of(one)), agents=2, stdout=f"{tmp_path}/log"
-    )
-    bench.until_running()
-    next(agent for agent in bench.sim.agents if agent.running()).crash()
+def test_a_pipe_that_is_named_as_the_file_is_still_a_pipe() -> None:
+    reader, writer = os.pipe()
+    with open(reader, "rb", buffering=0) as pipe, open(writer, "wb"):
+        assert interrupted_run("drain", stdout=f"/dev/fd/{writer}").status() != 0
+        assert pipe.read(100) == b"old"
+
+
+def test_a_command_on_a_terminal_is_repeated() -> None:
+    screen, terminal = os.openpty()
+    own = os.dup(1)
+    os.dup2(terminal, 1)
+    try:
+        assert interrupted_run("drain").status() == 0
+    finally:
+        os.dup2(own, 1)
+        for descriptor in (own, screen, terminal):
+            os.close(descriptor)
+
+
+@pytest.mark.parametrize("count", [1, MAX_FOLLOWED + 1])
+def test_output_that_arrives_after_its_attempt_was_replaced_stays_out_of_the_pipe(count: int, capfd: Capture) -> None:
+    attempts = [Run(stdout=b"old", exit_status=1), Run(stdout=b"new")]
+    bench = Bench(lambda launch: attempts[attempt_of(launch)], instances=count, cpus=0.1, retries=1)
+    bench.sim.faults.cut(bench.host.name, "agent0", at_s=bench.sim.now_s, for_s=8)
 
     assert bench.status() == 0
-    assert (tmp_path / "log").read_text() == "01"
+    assert [line[-3:] for line in capfd.readouterr().out.splitlines()] == ["new"] * count
+
+
+@pytest.mark.parametrize(("gang", "unfinished"), [(False, {0}), (True, {0, 1})])
+def test_piped_output_ends_only_its_own_instance_or_gang(gang: bool, unfinished: set[int], capfd: Capture) -> None:
+    first = [Run(duration_us=9_000_000, stdout=b"old\n", exit_status=1), Run(duration_us=5_000_000, exit_status=1)]
+    bench = Bench(lambda one: Run() if attempt_of(one) else first[index_of(one)], instances=2, gang=gang, retries=1)
+
+    assert bench.status() == 1
+    assert bench.run.unfinished == unfinished
+    assert capfd.readouterr().out == "[t.0] old\n"
 
 
 def test_progress_tells_the_time_that_is_left(capfd: Capture) -> None:

@@ -169,6 +169,15 @@ def test_only_the_attempt_after_the_last_requeue_has_failed(shared: Cluster) -> 
     until(lambda: shared.ok("logs", "--failed", job).split()[1:] == ["run1"], "the history knows of the requeue")
 
 
+def test_a_shared_file_holds_the_newest_attempt(shared: Cluster, tmp_path: Path) -> None:
+    line = 'echo "run$MESOS_ACTOR_RESTART_COUNT"; [ "$MESOS_ACTOR_RESTART_COUNT" ] || exit 75'
+    options = ("--name", "anew", "--cpus", "0.1", "--requeues", "1", "--stdout", f"{tmp_path}/out/log")
+    shared.ok("wait", shared.submit(*options, "--shell", "--", line))
+
+    files = {path.name: path.read_text() for path in (tmp_path / "out").iterdir()}
+    assert files == {"log": "run1\n", ".log.before-anew.0.1.stdout": "run\n"}
+
+
 def test_own_variables_are_passed_on_unseen(shared: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     odd = {"BASH_FUNC_greet%%": "() {  echo hello\n}", "a b": "=", "BYTES": "\udcff", "CUDA_VISIBLE_DEVICES": "77"}
     for name, value in (odd | {"TOKEN": "hunter2", "MODE": "mine"}).items():

@@ -72,4 +72,5 @@ def test_a_run_gets_more_time_up_to_the_maximum(cluster: Cluster) -> None:
     assert "cannot be held" in cluster.cli("hold", "shell").err
 
     cluster.ok("update", "shell", "--time-limit", "2h")
-    until(lambda: cluster.task("shell.0")["time_limit_ms"] == 7_200_000, "the task has the new limit")
+    cluster.ok("cancel", "shell")
+    until(lambda: " 2h\n" in cluster.ok("show", "shell"), "the report has the new limit")

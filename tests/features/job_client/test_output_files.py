@@ -38,7 +38,7 @@ class Cluster:
         self.copied: list[str] = []
         self.timeout_s = 1.0
         self.answers, self.lost_bytes = True, 0
-        self.plan: dict[str, Any] = {"retrying": ["t"]}
+        self.plan: dict[str, Any] = {"retrying": ["t"]}  # a key that the labels of 0.5.0 have
         self.labels: dict[str, str] = {}
         self.earlier: list[Any] = []
         self.earlier_tasks: list[JsonObject] = []
@@ -176,7 +176,7 @@ def test_a_file_without_its_beginning_is_kept_and_told(cluster: Cluster, caplog:
 
 
 @pytest.mark.parametrize("way", ["in place", "after the task's own writing", "as a copy"])
-def test_joined_attempts_with_a_gap_are_kept_and_told(
+def test_a_later_attempt_with_a_gap_is_kept_and_told(
     cluster: Cluster, caplog: pytest.LogCaptureFixture, tmp_path: Path, way: str
 ) -> None:
     cluster.tasks = [task("t.0", "KILLED"), task("t.0.1")]
@@ -189,7 +189,9 @@ def test_joined_attempts_with_a_gap_are_kept_and_told(
     for _ in range(2):
         caplog.clear()
         assert not cluster.fetch(to=to)
-        assert ((to or cluster.directory) / "0").read_text() == "t.0t.0.1"
+        assert ((to or cluster.directory) / "0").read_text() == "t.0.1"
+        if way == "after the task's own writing":
+            assert cluster.files()[".0.before-t.0.1.stdout"] == "t.0"
         assert "/0: 5 of its bytes" in caplog.text
 
 
@@ -226,7 +228,7 @@ def test_the_files_of_a_forgotten_attempt_do_not_count_as_delivered(cluster: Clu
     assert cluster.files() == {"0": "t.0"}
 
 
-def test_attempts_are_joined_since_the_last_failure(cluster: Cluster) -> None:
+def test_a_file_gets_the_newest_attempt_and_what_no_sandbox_has_is_kept(cluster: Cluster) -> None:
     cluster.tasks = [
         task("t.0", "FAILED"),
         task("t.0.1", "KILLED"),
@@ -239,7 +241,7 @@ def test_attempts_are_joined_since_the_last_failure(cluster: Cluster) -> None:
         (cluster.directory / name).write_text("here ")
 
     assert cluster.fetch(count=2)
-    assert cluster.files() == {"0": "t.0.1t.0.2", "1": "here t.1.1"}
+    assert cluster.files() == {"0": "t.0.2", "1": "t.1.1", ".1.before-t.1.1.stdout": "here "}
 
 
 def test_items_come_from_the_label_or_the_marker_and_lead_nowhere_else(cluster: Cluster) -> None:

@@ -50,15 +50,15 @@ def test_redirect(
         assert (directory / "old").read_text() == "an earlier attempt"
 
 
-def test_a_series_continues_its_file_and_both_streams_keep_their_order(
+def test_an_attempt_sets_the_earlier_file_aside_and_both_streams_keep_their_order(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    def attempt(receipt: str, series: str, marker: str = "marker") -> str:
+    def attempt(receipt: str, earlier_name: str, marker: str = "marker") -> str:
         own = {descriptor: os.dup(descriptor) for descriptor in (2, 1)}
         file = OutputFileFields(
             streams=["stdout", "stderr"], directory=str(tmp_path), name="log", marker=marker, receipt=receipt
         )
-        file["series"] = series
+        file["earlier_name"] = earlier_name
         redirect([file])
         for descriptor, before in own.items():
             os.write(descriptor, f"{receipt}{descriptor}".encode())
@@ -71,6 +71,9 @@ def test_a_series_continues_its_file_and_both_streams_keep_their_order(
 
     assert attempt("a", "s", "unshared") == "old"
     assert capfd.readouterr().out == "a2a1"
-    assert attempt("b", "s") == "b2b1"
-    assert attempt("c", "s") == "b2b1c2c1"
-    assert attempt("d", "t") == "d2d1"
+    assert attempt("b", "") == "b2b1"
+    with (tmp_path / "log").open("a") as lost_attempt:
+        assert attempt("c", "kept") == "c2c1"
+        lost_attempt.write(" late")
+    assert (tmp_path / "log").read_text() == "c2c1"
+    assert (tmp_path / "kept").read_text() == "b2b1 late"

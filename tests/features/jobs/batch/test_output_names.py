@@ -58,8 +58,15 @@ def test_tasks_share_no_file_except_dev_null() -> None:
 
 def test_the_files_of_a_task_are_below_the_fixed_part_of_their_patterns() -> None:
     assert output_files("/a/5%%/%x/%a", "/err", "m", VALUES) == (
-        OutputFile(("stdout",), "/a/5%", "map/3", "m", "map.3.1.stdout", "map.3.stdout-0"),
-        OutputFile(("stderr",), "/", "err", "m", "map.3.1.stderr", "map.3.stderr-0"),
+        OutputFile(("stdout",), "/a/5%", "map/3", "m", "map.3.1.stdout"),
+        OutputFile(("stderr",), "/", "err", "m", "map.3.1.stderr"),
     )
     assert [file.streams for file in output_files("/a/%a", "/a/%a", "m", VALUES)] == [("stdout", "stderr")]
     assert output_files("/dev/null", "", "m", VALUES) == ()
+
+
+def test_a_repeated_attempt_keeps_the_earlier_file_under_a_name_that_fits() -> None:
+    short, long = output_files("/a/%x/%a", "/" + "ä" * 127, "m", VALUES, is_repeated=True)
+
+    assert short.earlier_name == ".3.before-map.3.1.stdout"
+    assert len(long.earlier_name.encode()) <= 255

@@ -11,10 +11,11 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from ...features.history.shell.database import check_upgraded
 from ...protocol.errors import ConfigError, MesosActorError
 from ...protocol.messages.records import Location
 from ...runtime.config_values import host_and_port
-from ...runtime.work_directory import REGISTRY_DIRECTORY, check_owner, check_use, location_of
+from ...runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, check_owner, check_use, location_of
 from ...transport.routing.own_host import every_interface
 from ...transport.security import user_key_dir
 from .listener import check_certificate, creates_key, keys_of
@@ -101,6 +102,8 @@ def _probe(config: StartConfig, setting: str, port: int) -> Said:
 def _work_dir(config: StartConfig, part: ProcessRole) -> Said:
     directory = config.directory(part.role)
     check_use(config.work_dir, part.role)
+    if config.master.history_max_age_ms:
+        check_upgraded(directory / HISTORY_DIRECTORY)
     for existing in filter(Path.exists, {config.work_dir, directory}):
         check_owner(existing)
     nearest = next(path for path in (directory, *directory.parents) if path.exists())

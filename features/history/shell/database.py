@@ -8,10 +8,12 @@ import os
 import sqlite3
 import time
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import TypeVar
 
 from ....isolation.pipeline.threads import Threads
+from ....protocol.errors import ConfigError
 
 T = TypeVar("T")
 
@@ -22,6 +24,26 @@ STEPS_PER_CHECK = 2_000_000
 MAX_WAL_BYTES = 16 << 20
 """The size to which the write-ahead log shrinks after a burst."""
 WRITING = f"PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA journal_size_limit = {MAX_WAL_BYTES}"
+
+
+def check_upgraded(directory: Path) -> None:
+    """Raise ConfigError if the history in `directory` shows that its master has skipped the previous release.
+
+    The registry cannot show that: 0.5.0 went on with the version of the rules that it found.
+    """
+    if not os.access(directory / FILE, os.W_OK):
+        return
+
+    try:
+        with closing(sqlite3.connect(directory / FILE)) as db:
+            columns = {row[1] for row in db.execute("PRAGMA table_info(frameworks)")}
+    except sqlite3.Error:
+        return  # a damaged history must not stop a master; its port reports the damage
+    if columns and "record" not in columns:
+        raise ConfigError(
+            f"work_dir: {directory} was last used by mesos-actor 0.4.0 or older, and an upgrade cannot skip a release; "
+            "start this master with 0.5.0 first"
+        )
 
 
 class FileDatabase:

@@ -47,8 +47,9 @@ from .accounts import Accounts, RegistryUsage, size_of
 VERSION = 9
 """The version of the rules for applying commands; all masters apply a command with the same version.
 
-The rules below BASE_VERSION serve only to replay a log of 0.4.0, which began at version 1 again after each restore.
-Other rules would give the jobs in such a log other ids."""
+The rules below BASE_VERSION serve only to replay a log. An upgrade takes no snapshot, so a work directory of 0.5.0 may
+still hold entries of 0.4.0, which began at version 1 again after each restore. Other rules would give the jobs in such
+a log other ids."""
 MAX_AGENTS = 100_000
 """Agents of every state; when full, a lost ephemeral one is forgotten (Mesos: --registry_max_agent_count)."""
 MAX_FRAMEWORKS = 10_000

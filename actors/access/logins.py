@@ -82,7 +82,7 @@ class Logins(TermPart):
 
     @recovers(SecretFilesRecord)
     def skip_secret_files(self, _ctx: Context, _record: SecretFilesRecord) -> None:
-        """Only a leader of 0.4.0 needs this record, after an operator has gone back to that release."""
+        """Only the registry needs this record."""
 
     def publish(self, ctx: Context) -> None:
         """Tell the agents and the gateways, and plan the next expiry. Call it after each change of the table."""

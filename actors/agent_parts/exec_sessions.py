@@ -23,7 +23,6 @@ from ...protocol.messages.containers import ContainerExited, LaunchContainer
 from ...protocol.messages.exec_sessions import (
     BATCH_BYTES,
     CHUNK_BYTES,
-    MAX_READ_BYTES,
     AttachContainer,
     CloseExec,
     ControlExec,
@@ -532,7 +531,7 @@ def _no_port_text(task: Task, word: str) -> str:
 
 
 def _check_read(read: ReadExec, is_step: bool) -> None:
-    limit_bytes = MAX_READ_BYTES if read.number is None else BATCH_BYTES
+    limit_bytes = BATCH_BYTES
     if is_step:  # a host has many more of these than of other sessions
         limit_bytes = CHUNK_BYTES
         if read.number is not None:

@@ -496,9 +496,7 @@ class Workload:
             firsts.setdefault(key, slow)
 
         return tuple(
-            SlowStart(
-                framework_id, tuple(task_ids[framework_id, text][:MAX_FEW]), text, first.since_us, str(first.fetch)
-            )
+            SlowStart(framework_id, tuple(task_ids[framework_id, text][:MAX_FEW]), text, first.since_us, first.fetch)
             for (framework_id, text), first in list(firsts.items())[:MAX_SLOW_STARTS]
         )
 

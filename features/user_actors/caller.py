@@ -15,13 +15,11 @@ import msgspec
 
 from ..calls.environment import BUILDING_TEXT
 from ..calls.values import MAX_VALUE_BYTES, Outbox, Parcel
-from .codec import join_arguments
 from .frames import (
     BATCH_BYTES,
     MAX_NAMES,
     MAX_WINDOW_BYTES,
     MAX_WINDOW_CALLS,
-    PIECE,
     LaneAddress,
     Location,
     Outcome,
@@ -86,8 +84,6 @@ class Call(msgspec.Struct, eq=False):
     number: int = 0
     #: The first incarnation that may have run it; 0: none.
     first_epoch: int = 0
-    #: The end of the arguments, which is sent with the call itself.
-    tail: bytes = b""
 
 
 class _Channel:
@@ -114,11 +110,9 @@ class _Channel:
         self.open: dict[int, Call] = {}
         #: The end positions of the frames that have not arrived yet.
         self.in_flight: deque[int] = deque()
-        #: The number of the call whose pieces were sent last, and their size.
-        self.split_number = self.split_bytes = 0
         #: The leading pieces of the next result.
         self.pieces = bytearray()
-        self.is_probing = self.has_gap = self.takes_manifests = False
+        self.is_probing = self.has_gap = False
         self.heard(now_s)
 
     def heard(self, now_s: float) -> None:
@@ -126,25 +120,6 @@ class _Channel:
         self.poll_s = now_s + FIRST_POLL_S
         self.poll_wait_s = FIRST_POLL_S
         self.redial_s = REDIAL_S
-
-    def pop_call(self) -> Call | None:
-        """Pop the first waiting call, or its next piece if one is left. None: that call has ended already."""
-        call = self.waiting.popleft()
-        if call.on_end is None:
-            return None
-        if call.parcel is not None and not self.takes_manifests:
-            call.arguments = join_arguments(call.parcel)
-            call.parcel = None
-
-        begin = self.split_bytes if self.split_number == call.number else 0
-        data = call.arguments[begin : begin + BATCH_BYTES]
-        if begin + BATCH_BYTES >= len(call.arguments):
-            call.tail = data
-            return call
-        self.waiting.appendleft(call)
-        self.split_number = call.number
-        self.split_bytes = begin + BATCH_BYTES
-        return Call(call.to, PIECE, b"", retry=False, limit_s=None, on_end=None, number=call.number, tail=data)
 
     @property
     def address(self) -> LaneAddress | None:
@@ -226,7 +201,6 @@ class Caller:
                 self._end_session(channel, now_s, "it has closed the connection of a caller that was silent")
             return
         channel.session = reply.session
-        channel.takes_manifests = reply.takes_manifests
         channel.is_probing = False
         channel.reported = ""
         channel.since_s = now_s
@@ -374,11 +348,10 @@ class Caller:
             limit_bytes = min(MAX_WINDOW_BYTES, channel.open_bytes + BATCH_BYTES)
             calls: list[Call] = []
             while waiting and len(sent) < MAX_WINDOW_CALLS and channel.open_bytes < limit_bytes:
-                if waiting[0].parcel and waiting[0].parcel.manifest.of_handles and not channel.takes_manifests:
-                    self._give_up(waiting.popleft(), "0.4.0 has started it, and knows no `put`; restart the actor")
-                elif (call := channel.pop_call()) is not None:
+                call = waiting.popleft()
+                if call.on_end is not None:  # otherwise it has ended while it waited
                     sent[first + len(calls)] = call
-                    channel.open_bytes += len(call.tail)
+                    channel.open_bytes += len(call.arguments)
                     calls.append(call)
             if not calls:
                 return
@@ -391,7 +364,7 @@ class Caller:
         size_bytes = 0
         while (call := channel.open.get(first + len(calls))) is not None:
             calls.append(call)
-            size_bytes += len(call.tail)
+            size_bytes += len(call.arguments)
             if size_bytes >= BATCH_BYTES:
                 self._request(channel, first, calls)
                 first = first + len(calls)
@@ -409,7 +382,8 @@ class Caller:
             return
         epoch = location.epoch
         wire: list[WireCall] = [
-            (call.handler, call.tail, call.number, (call.first_epoch or epoch) if call.retry else 0) for call in calls
+            (call.handler, call.arguments, call.number, (call.first_epoch or epoch) if call.retry else 0)
+            for call in calls
         ]
         oldest = next(iter(channel.open.values() or channel.waiting), None)
         settled = channel.numbered + 1 if oldest is None else oldest.number
@@ -438,7 +412,7 @@ class Caller:
                 channel.pieces += data
             if outcome is not Outcome.PIECE and (call := channel.open.pop(position, None)) is not None:
                 whole = joined(channel.pieces) if channel.pieces else data
-                channel.open_bytes -= len(call.tail)
+                channel.open_bytes -= len(call.arguments)
                 self._end(call, outcome, whole)
 
     def _expire(self, channel: _Channel, now_s: float) -> None:

@@ -181,21 +181,6 @@ def _encoding_of(parcel: Parcel) -> bytes:
     return parcel.manifest.inline or b"".join(contents[part] for part in parcel.manifest.stream)
 
 
-def join_arguments(parcel: Parcel) -> bytes:
-    """Return arguments without handles in one piece, as an actor that 0.4.0 has started needs them."""
-    contents = {block.part: block.data for block in parcel.blocks}
-
-    def with_data(code: int, data: memoryview) -> Ext:
-        if code != _LARGE_ARRAY:
-            return Ext(code, bytes(data))
-        dtype, shape, position = _LARGE_ARRAYS.decode(data)
-        return Ext(_ARRAY, encode((dtype, shape, contents[parcel.manifest.buffers[position]])))
-
-    if not parcel.manifest.buffers:
-        return _encoding_of(parcel)
-    return encode(msgspec.msgpack.decode(_encoding_of(parcel), ext_hook=with_data))
-
-
 def encode_stored(what: str, value: Any) -> StoredValue:
     """Encode a value that is persisted. Raises InvalidInput, naming `what`, as `encoded` does."""
     try:

@@ -330,9 +330,7 @@ class Directory:
             self._addresses[entry.name] = message.address
             return frames.Grant(message.task_id, message.sent_s, commit)
         records = {key: self._records[f"{_STATE}{entry.name}/{key}"] for key in self._state[entry.name]}
-        start = frames.Start(
-            b"" if message.has_code else self._records[_CODE + entry.code], entry.spec.arguments, records
-        )
+        start = frames.Start(self._records[_CODE + entry.code], entry.spec.arguments, records)
         return frames.Grant(message.task_id, message.sent_s, commit, start)
 
     def _execute_for(self, parent: Entry, order: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:

@@ -15,9 +15,6 @@ from ..calls.values import Answer, Question
 
 BATCH_BYTES = 1 << 20
 """A frame takes no further call or result above this size. Longer results travel in pieces of it."""
-PIECE = "\0"
-"""The handler of a call that only carries a leading piece of the arguments of the call with the same number. Only for
-actors that 0.4.0 has started, which know no manifests."""
 MANIFEST = b"\xc1"
 """Arguments with large values or handles are this byte, which msgpack never uses, and their `Manifest`."""
 MAX_FRAME_BYTES = 8 * BATCH_BYTES
@@ -124,6 +121,7 @@ class Reply(Struct, array_like=True, frozen=True):
     output: tuple[bytes, bytes] = (b"", b"")
     """What is new in the worker's stdout and stderr. Sent once, and only to programs."""
     takes_manifests: bool = False
+    """An actor sets this, because a caller of 0.5.0 sends no manifests otherwise."""
     question: Question | None = None
     """If set, the frame only asks about the caller's large values."""
 
@@ -259,7 +257,7 @@ class Assignment(Struct, frozen=True):
     shared: bool = False
     lane_ports: tuple[int, int] | None = None
     code: str = ""
-    """The digest of its code, for the cache of a worker of 0.4.0."""
+    """Unused. The messages inside tasks keep every field of the previous release."""
     program: str = ""
     """The program that has spawned it or its ancestor, and gets its output; empty if it is detached."""
 
@@ -274,7 +272,7 @@ class Report(Struct, frozen=True, tag=True):
     commit: Position = 0
     changes: dict[Annotated[str, Meta(max_length=MAX_KEY_CHARS + 10)], Blob | None] = {}
     has_code: bool = False
-    """A worker of 0.4.0 has found the code in its cache, so the `Start` needs none."""
+    """Unused, like `Assignment.code`."""
 
 
 class Printed(Struct, frozen=True, tag=True):

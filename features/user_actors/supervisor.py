@@ -371,7 +371,7 @@ class _Site:
         command = with_modules(environment.command(WORKER_MODULE), spec.workdir)
         command = msgspec.structs.replace(command, env=spec.env, secrets=spec.secrets, credential=spec.credential)
         executor = ExecutorInfo(ExecutorId(worker[0]), command, worker[1], SHUTDOWN_GRACE_MS)
-        data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports, entry.code, entry.program))
+        data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports, program=entry.program))
         self.tasks.append(Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data))
         directory.launch(entry, offer.agent_id, offer.hostname, *worker)
         self.note(entry, has_worker=True)

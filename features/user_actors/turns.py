@@ -19,7 +19,7 @@ from ...actors.callbacks import MAX_DELAY_S
 from ...protocol.errors import InvalidInput, LocalError
 from ...protocol.flow import Flow
 from ..calls.inbox import Inbox, Source
-from ..calls.values import MAX_VALUE_BYTES, Manifest, Outbox, Question, size_of
+from ..calls.values import Manifest, Outbox, Question, size_of
 from .api import Actor, DeadLetter, Handler, Ref, Rejected, SpawnOptions, checked_name, error_of
 from .caller import Call
 from .cluster import checked_spec, new_name
@@ -30,7 +30,6 @@ from .frames import (
     MAX_TEXT_CHARS,
     MAX_WINDOW_BYTES,
     MAX_WINDOW_CALLS,
-    PIECE,
     PROGRAM,
     Outcome,
     Reply,
@@ -40,7 +39,6 @@ from .frames import (
     WireCall,
     WireResult,
     encode,
-    joined,
 )
 from .state import DurableState
 
@@ -81,25 +79,10 @@ class Session:
         #: The size of those that were sent.
         self.sent_bytes = 0
         self.has_gap = False
-        #: The leading pieces of the arguments of the call `split_number`.
-        self.pieces = bytearray()
-        self.split_number = 0
 
     @property
     def has_unsent(self) -> bool:
         return self.sent < self.confirmed + len(self.results)
-
-    def assemble(self, call: WireCall) -> WireCall | None:
-        """Return the call with its whole arguments, or None if it is only a piece."""
-        name, data, number, first_epoch = call
-        if name != PIECE and not self.pieces:
-            return call
-        if number != self.split_number:  # the pieces' call has timed out
-            self.pieces.clear()
-            self.split_number = number
-        if len(self.pieces) < MAX_VALUE_BYTES:  # otherwise the call is rejected as truncated
-            self.pieces += data
-        return None if name == PIECE else (name, joined(self.pieces), number, first_epoch)
 
 
 class Mailbox:
@@ -183,23 +166,18 @@ class Mailbox:
                 session.started += 1
                 if session.queue:
                     self._ready[session] = None
-                if (whole := session.assemble(call)) is not None:
-                    return session, session.started - 1, whole
-                self.answer(session, session.started - 1, Outcome.OK, b"")
+                return session, session.started - 1, call
         return None
 
     def _has_next_values(self, session: Session, now_s: float) -> bool:
         """Fetch the large values of the next calls. Returns whether the first call need not wait any more."""
-        if session.pieces:
-            return True  # the rest of another call's arguments, which may begin with any byte
-
         ahead_bytes = 0
         for position, call in enumerate(islice(session.queue, FETCH_AHEAD_CALLS), session.started):
             try:
                 manifest = manifest_of(call[1])
             except InvalidInput:
                 break  # the call is rejected in its turn
-            if manifest is None or call[0] == PIECE:
+            if manifest is None:
                 break
             ahead_bytes += size_of(manifest.parts)
             if position > session.started and ahead_bytes > MAX_WINDOW_BYTES:

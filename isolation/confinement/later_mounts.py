@@ -12,14 +12,12 @@ from pathlib import PurePosixPath
 from ..mount_table import Mount
 
 
-def why_not_shown(*, read_only: bool, may_open_any_device: bool, has_old_launcher: bool) -> str:
+def why_not_shown(*, read_only: bool, may_open_any_device: bool) -> str:
     """Why a volume cannot show later mounts; empty if it can."""
     if read_only:
         return "the volume is read-only, and a later mount would be writable"
     if may_open_any_device:
         return "the task runs as the host's root, and an agent without cgroups could not keep it from devices there"
-    if has_old_launcher:
-        return "this host's launcher is still that of the previous release"
     return ""
 
 

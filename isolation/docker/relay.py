@@ -2,8 +2,8 @@
 
 A relay holds a lock on its report's file, so a restarted agent can wait for a relay that is not its child.
 
-A container can be without a relay: if 0.4.0 has started the container, if the container has outlived its engine, or if
-somebody has killed the relay. The output of that time comes from the engine's log, and a line in `stderr` says so.
+A container can be without a relay: if the container has outlived its engine, or if somebody has killed the relay. The
+output of that time comes from the engine's log, and a line in `stderr` says so.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from .relay import RELAYS_DIRECTORY, REPORT_SUFFIX, STATE_SUFFIX, report_path
 from .spec import EngineState
 
 COMPLETE_MARKER = "docker_states_saved"
-"""Exists once the containers of earlier agents are saved too. 0.4.0 saved none."""
+"""Exists once the containers of earlier agents are saved too."""
 
 
 class SavedState(msgspec.Struct, frozen=True):

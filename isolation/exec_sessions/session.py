@@ -33,7 +33,6 @@ from ...protocol.errors import InvalidInput, MesosActorError
 from ...protocol.ids import OperationId
 from ...protocol.messages.exec_sessions import (
     CHUNK_BYTES,
-    MAX_READ_BYTES,
     ControlExec,
     ExecResult,
     ReadExec,
@@ -51,6 +50,8 @@ from .input_queue import InputQueue
 from .output_queue import OutputQueue
 from .target import Targets
 
+BURST_BYTES = 1 << 20
+"""The size of an output pipe whose client reads ahead."""
 MAX_WINDOW = 0xFFFF
 QUIET_S = 0.1
 """After so long without output, the reads that may not wait get empty pieces."""
@@ -495,7 +496,7 @@ class SessionProcess(Streams):
     def _next_output(self) -> tuple[bytes, bool]:
         assert self._reading is not None
         max_bytes = self._reading.max_bytes
-        pipe_bytes = max_bytes if self._reading.may_wait else MAX_READ_BYTES  # such reads come in bursts
+        pipe_bytes = max_bytes if self._reading.may_wait else BURST_BYTES  # such reads come in bursts
         for descriptor in list(self._outputs):
             try:
                 data = os.read(descriptor, max_bytes)

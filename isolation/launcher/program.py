@@ -22,9 +22,6 @@ UMASK = 0o022
 SUPERVISION_FIELDS = frozenset(("team", "stop_signal", "reuse", "max_reused", "lease"))
 """The fields that leave no mark on the new process, so any path can support them."""
 
-DISPENSABLE_FIELDS = frozenset(("output_capacity_bytes", "lease"))
-"""Under an older launcher, the program starts without these. Otherwise an upgrade would break `mesos-actor run`."""
-
 
 class OutputFileFields(TypedDict):
     """The fields of the protocol's `OutputFile` that output_files.py reads."""

@@ -1,6 +1,6 @@
 """Lets a task on the host's files see itself as a task in an image does: its own cgroup, and an account with its home.
 
-Both are volumes (confinement/entry.py), which the launcher of the previous release can mount too.
+Both are volumes (confinement/entry.py).
 """
 
 from __future__ import annotations
@@ -30,8 +30,6 @@ def with_own_cgroup(added: Contribution) -> Contribution:
     """Put the task's cgroup at the top of /sys/fs/cgroup, the only place where Dask and Ray look for their limits."""
     confine = _with_volume(added, added.cgroup.rpartition("/")[0], CGROUP_MOUNT, version="each task")
     confine["namespaces"] = [*confine["namespaces"], "cgroup"]
-    # The launcher of 0.4.0 enters the cgroup before it makes the namespace only if this key is there.
-    confine.setdefault("terminal", False)
 
     # A runner retains a capability for the namespace, and no_new_privs would let a set-user-ID program keep that.
     if confine.get("no_new_privs") and "bounding" not in confine and "user" not in confine["namespaces"]:

@@ -23,6 +23,7 @@ from ..resources.bundle import Resources
 from .access import AccessTable, HttpSecret, PublishedKeys, SecretValue
 from .base import Message, Value
 from .bounds import All, Data, Few, Id, Indexes, Many, Text
+from .containers import FetchState
 from .history import LaunchOrigin
 from .operations import ResourceState
 from .values import AgentInfo, Condition, ContainerSpec, ExecutorInfo, FrameworkInfo, Task, TaskReport
@@ -117,9 +118,7 @@ class SlowStart(Value, frozen=True):
     """What they wait for. It names a path, so it is shown only to those who see the framework."""
     since_us: int
     """Microseconds since 1970 on the agent's clock."""
-    # The value of a FetchState. That class is not imported, because a client that began before an upgrade may load
-    # this module beside the `containers` of 0.4.0.
-    fetch: Id[str] = ""
+    fetch: FetchState = FetchState.NONE
 
 
 class Pong(Message, frozen=True):

@@ -13,9 +13,7 @@ from .values import Command
 CHUNK_BYTES = 64 << 10
 """The usual size of a piece of input or output, and the limit for a step."""
 BATCH_BYTES = 256 << 10
-"""Limit on the input of one WriteExec, and on the output for one numbered ReadExec."""
-MAX_READ_BYTES = 1 << 20
-"""Limit on the output for a ReadExec without a number."""
+"""Limit on the input of one WriteExec, and on the output for one ReadExec."""
 MAX_READS = 16
 """How many pieces of a session's output may be asked for beyond `ReadExec.offset_bytes`."""
 MAX_WRITES = 8

@@ -263,7 +263,7 @@ class HttpSecretRecord(Record, frozen=True):
 
 
 class SecretFilesRecord(Record, frozen=True):
-    """Key `secret-files`: tells a leader of 0.4.0 to take no HTTP secrets from files. This release never does."""
+    """Key `secret-files`: an AddHttpSecrets has been applied, so the `from_files` of later ones are ignored."""
 
 
 class ClientKeysRecord(Record, frozen=True):
@@ -740,9 +740,9 @@ Command = (
     | SetPastUse
     | SetGivenPorts
 )
-BASE_VERSION = 8
+BASE_VERSION = 9
 """The previous release's version of the rules. Every master can read this version, so no leader writes an older one."""
-FIRST_VERSION: dict[type[Message], int] = {ArchiveFrameworks: 9}
+FIRST_VERSION: dict[type[Message], int] = {}
 """The version that introduced each command since then. A leader refuses the command until all masters can read it."""
 NEW_WORK = (
     AdmitAgent,

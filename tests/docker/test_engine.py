@@ -108,10 +108,9 @@ def test_with_live_restore_a_task_outlasts_the_engine(bench: EngineBench, docker
 
 
 @pytest.mark.parametrize(("meanwhile", "status"), [("nothing", 0), ("it ends", 0), ("the engine restarts", None)])
-def test_a_container_of_the_previous_release_is_taken_over(
+def test_a_container_without_a_relay_is_taken_over(
     bench: EngineBench, dockerd: Dockerd, meanwhile: str, status: int | None
 ) -> None:
-    """0.4.0 had no relays, and copied the engine's log."""
     bench.drop_agent()
     sandbox = bench.sandbox(TASK)
     sandbox.mkdir(parents=True)

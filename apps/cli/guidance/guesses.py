@@ -1,4 +1,4 @@
-"""What users of Docker, kubectl, Nomad and our earlier releases type, and the command that they need instead.
+"""What users of Docker, kubectl, Nomad and Mesos type, and the command that they need instead.
 
 A guess is answered, never run: the other program's command rarely means exactly what ours does. The table is consulted
 only after a command line was refused, so no entry can hide a real command.
@@ -26,7 +26,7 @@ class Guess(NamedTuple):
         return self.typed.split(", ")
 
 
-_OF_OTHER_PROGRAMS = (
+GUESSES = (
     # Looking at jobs and tasks.
     Guess("list the jobs", "jobs", "ps, ls, list, queue, get, job, batch, jobs list, jobs ls, get jobs, get all"),
     Guess(
@@ -114,19 +114,13 @@ _OF_OTHER_PROGRAMS = (
     Guess("list the secrets", "secret list", "secrets, get secrets"),
     Guess("list the volumes", "volume list", "volumes, get pv, get pvc"),
     Guess("list all commands", "help --all", "dev, commands"),
-)
-
-_OF_THE_PREVIOUS_RELEASE = (
+    # The names of Mesos' endpoints.
     Guess("end a job or any other framework", "cancel JOB", "teardown"),
-    Guess("list the tasks that wait for more hosts", "pool demand", "demand"),
     Guess("reserve resources", "reservation add HOST RESOURCES --role ROLE", "reserve"),
     Guess("undo a reservation", "reservation remove HOST --role ROLE", "unreserve"),
     Guess("list the reservations", "reservation list", "reservations"),
     Guess("list the roles with their weights and shares", "shares", "roles"),
-    Guess("try a simulated cluster under faults", "sim", "chaos"),
 )
-
-GUESSES = (*_OF_OTHER_PROGRAMS, *_OF_THE_PREVIOUS_RELEASE)
 """A spelling that is in several entries is answered with all of them, in this order."""
 
 

@@ -61,7 +61,7 @@ def _shape_of(service: Row) -> Resources:
 
 def _check_constraints(cluster: Connection, services: Sequence[Row], volume: Row, target: HostRow) -> None:
     """Raises InvalidInput if one of the services may not run on the target. The leader checks that too, but does not
-    count the copies that are down, and a leader of 0.4.0 checks nothing."""
+    count the copies that are down."""
     site = _site_of(target)
     sites = {host["agent_id"]: _site_of(host) for host in cluster.query("agents")}
     task_ids = {user["task_id"] for user in volume["used_by"]}

@@ -26,7 +26,6 @@ from typing import Any, BinaryIO
 import cloudpickle
 import msgspec
 
-from ....protocol.errors import LocalError
 from ..lane import STARTED, Payload, entry_end
 from ..values import Manifest
 from . import wire
@@ -82,12 +81,6 @@ def _values_directory(sandbox: str) -> Path:
 
 def _unpickle_call(call: CallData, result_path: str, settings: WorkerSettings) -> Any:
     """Unpickle the submitter's data, which may run arbitrary code."""
-    if call.size_bytes or call.modules or settings.initializer_bytes:
-        raise LocalError(
-            "the cluster was upgraded, and its new workers cannot get modules, an initializer or a large call from "
-            "mesos-actor 0.4.0; start this program again, with the cluster's release"
-        )
-
     if call.manifest is None and settings.initializer is None:
         return pickle.loads(call.pickled)  # noqa: S301
 

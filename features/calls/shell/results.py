@@ -122,7 +122,7 @@ def _written(value: Any, dump: Callable[..., None], path: Path, settings: Worker
     buffers: list[memoryview] = []
 
     def stays_in_pickle(buffer: pickle.PickleBuffer) -> bool:
-        if len(buffer.raw()) < HUGE_BYTES or settings.is_from_previous_release:
+        if len(buffer.raw()) < HUGE_BYTES:
             return True
         buffers.append(buffer.raw())
         return False

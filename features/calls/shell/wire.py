@@ -89,14 +89,6 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     show_output: bool = True
     cwd: bytes = b""
     """The submitter's working directory, in which calls run if they can enter it."""
-    initializer_bytes: int | None = None
-    """Only a submitter of 0.4.0 sends a number. None must be sent too: a worker of 0.4.0, as in an old image, then
-    fails, instead of running calls without their initializer and modules."""
-
-    @property
-    def is_from_previous_release(self) -> bool:
-        """Whether the submitter has 0.4.0, because it has run inside a task since before the upgrade."""
-        return self.initializer_bytes is not None
 
 
 class LaneAddress(msgspec.Struct, frozen=True):
@@ -122,9 +114,6 @@ class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
     """Pickled positional and keyword arguments that replace those of the call."""
     is_lane_task: bool = msgspec.field(default=False, name="lease")
     """Its calls arrive over the lane. Workers that outlive an upgrade know the field by its encoded name."""
-    size_bytes: int = 0
-    modules: str = ""
-    """Only a submitter of 0.4.0 sets these two, for a large call and for its own modules. Such a call is refused."""
 
 
 class Failure(msgspec.Struct, frozen=True):

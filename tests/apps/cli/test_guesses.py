@@ -64,7 +64,6 @@ def test_no_suggestion_tells_the_user_to_stop_the_cluster() -> None:
         ("help node drain", "drain"),
         ("teardown 3", "cancel JOB"),
         ("roles --json", "shares"),
-        ("demand", "pool demand"),
         ("reserve h1 cpus:1 --role eng", "reservation add"),
         ("unreserve h1 --role eng", "reservation remove"),
         ("reservations", "reservation list"),

@@ -39,7 +39,7 @@ def test_an_upgraded_directory_keeps_its_jobs_and_its_history(bare: Cluster) -> 
     assert outcomes["broken"].endswith("exited with status 1")
     assert "1 of 1 finished" in bare.ok("show", "done")
     for name in ("waiting", "yearly"):
-        assert "mem = 128" in bare.ok("show", "--definition", name), "the job keeps the default that it was given"
+        assert "max_failures = 0" in bare.ok("show", "--definition", name), "the job keeps its former default"
 
     bare.start_agent("h2")
     bare.ok("wait", "waiting")

@@ -287,14 +287,6 @@ def test_large_values_arrive_whole_through_lost_frames_and_a_crash(seed: int, la
     assert [answer.result() for answer in answers] == values
 
 
-def test_the_pieces_of_an_expired_call_do_not_join_the_next(large: bytes) -> None:
-    ledger = cluster(agents=1).actors().spawn(Ledger)
-    ledger.ask(Ledger.read).result()
-
-    assert outcome(ledger.options(timeout_s=0.01).ask(Ledger.echo, large * 100)) is NotDelivered
-    assert ledger.ask(Ledger.echo, large).result() == large
-
-
 def bad_day(seed: int, rounds: int = 8) -> None:
     """Make calls among random faults. Each must end, and the persisted numbers must agree with the outcomes."""
     rng = random.Random(seed)

@@ -7,10 +7,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor import Actor, InProcessCluster, NotDelivered, Ref, Rejected
+from mesos_actor import Actor, InProcessCluster, Ref, Rejected
 from mesos_actor.features.calls.shell.store import MemoryStore
 from mesos_actor.features.calls.values import Part
-from mesos_actor.features.user_actors import frames, turns
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.testing import Chances, SeededPlan, cluster
 
@@ -119,12 +118,7 @@ def test_mistakes_fail_only_their_call(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_old", [False, True])
-def test_large_arrays_also_reach_an_actor_of_the_previous_release(
-    monkeypatch: pytest.MonkeyPatch, is_old: bool
-) -> None:
-    if is_old:
-        monkeypatch.setattr(turns, "Reply", lambda *fields, **_new: frames.Reply(*fields))
+def test_large_arrays_reach_an_actor() -> None:
     array = pytest.importorskip("numpy").arange(400_000).reshape(4, -1).T
 
     with InProcessCluster() as actors:
@@ -132,6 +126,3 @@ def test_large_arrays_also_reach_an_actor_of_the_previous_release(
         doubled, same, data = keeper.ask(Keeper.grow, [array, array, LARGE]).result()
 
         assert (doubled == 2 * array).all() and (same == array).all() and data == LARGE
-        if is_old:
-            with pytest.raises(NotDelivered, match="restart the actor"):
-                keeper.ask(Keeper.check, actors.put(LARGE)).result()

@@ -39,8 +39,6 @@ A, B, C, D = (ContainerId(name) for name in "abcd")
 class Host:
     """A tree in which containers have cgroups, and an agent that may start again."""
 
-    has_old_launcher = False
-
     def __init__(self, tmp_path: Path, cpus: str = "0-3") -> None:
         self.tree = CgroupTree(str(tmp_path / "tree"), ("cpu", "cpuset"))
         self.records = tmp_path / "processors"

@@ -15,7 +15,6 @@ from mesos_actor.isolation.confinement import isolator, later_mounts
 from mesos_actor.isolation.images.manifest import MAX_LAYERS
 from mesos_actor.isolation.mount_table import Mount
 from mesos_actor.isolation.pipeline import image_copies
-from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerStarted, ReportCondition
 from mesos_actor.protocol.messages.values import ContainerSpec, Volume
 from tests.isolation.confinement.needs import BUSYBOX, NEEDS_IMAGES
@@ -74,13 +73,6 @@ def test_the_deepest_image_is_mounted_and_only_its_own_layer_skips_syncs(job: Jo
 
     assert said.split() == [str(MAX_LAYERS - 1), "/", "overlay"]
     assert copy_reports(job) == []
-
-
-def test_a_deep_image_is_copied_for_the_previous_launcher(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ProcessContainerizer, "has_old_launcher", True)
-
-    assert job.run("ls /file* | wc -l", container=image_with(job, numbered_layers(60))) == "60"
-    assert "previous release" in copy_reports(job)[0]
 
 
 def test_a_copy_is_explained_for_a_while_without_the_images_files(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:

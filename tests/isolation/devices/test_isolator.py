@@ -193,8 +193,6 @@ A, B = ContainerId("a"), ContainerId("b")
 class Recorder:
     """Stands for the kernel and for the containerizer."""
 
-    has_old_launcher = False
-
     def __init__(self) -> None:
         self.attached: dict[str, Sequence[DeviceRule]] = {}
         self.logged: list[tuple[str, dict[str, Any]]] = []

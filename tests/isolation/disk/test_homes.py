@@ -25,8 +25,6 @@ LIMIT_BYTES = 100_000
 class Host:
     """The containerizer around `Homes`. A container is named after its principal."""
 
-    has_old_launcher = False
-
     def __init__(self, work_dir: Path) -> None:
         self.work_dir = work_dir
         self.running: set[ContainerId] = set()

@@ -58,8 +58,6 @@ class PretendedQuotas(ProjectQuotas):
 class Bench:
     """An isolator with a pretended containerizer."""
 
-    has_old_launcher = False
-
     def __init__(self, work_dir: Path, quotas: PretendedQuotas | None) -> None:
         self.work_dir = work_dir
         self.quotas = quotas

@@ -152,22 +152,9 @@ def test_a_launcher_gets_no_field_that_it_does_not_know(tmp_path: Path) -> None:
     assert [message["id"] for message in said(client)] == ["ordinary"]
 
 
-def test_run_works_under_a_launcher_without_output_relays(tmp_path: Path) -> None:
-    client = LauncherClient(tmp_path, lambda _event: None, lambda _listing: None)
-    client._loop = Mock()
-    client.launch("early", TRUE._replace(output_capacity_bytes=1))
-
-    client._on_message({"k": "welcome", "pid": 77, "fields": sorted(FIELDS - {"output_capacity_bytes"})})
-    client._on_all_listed()
-    client.launch("late", TRUE._replace(output_capacity_bytes=1))
-
-    assert ["output_capacity_bytes" in message for message in said(client)] == [False, False]
-
-
 def test_a_launcher_that_names_no_fields_gets_no_launch(client: LauncherClient) -> None:
     client._loop = Mock()
     client._on_message({"k": "welcome", "version": 1, "pid": 77, "damage": ""})
-    assert client.has_old_mounts
     client._on_all_listed()
 
     with pytest.raises(ValueError, match=r"earlier release .* drain the host"):
@@ -223,17 +210,6 @@ def test_launches_that_were_given_up_get_no_later_lease(tmp_path: Path, cause: s
     *_, lease, late = said(client)
     assert late["lease"] == lease["number"] != early["lease"]
     assert lease["until_s"] > time.monotonic()
-    client.close()
-    launcher.close()
-
-
-def test_a_launcher_without_leases_is_told_of_none(tmp_path: Path) -> None:
-    client, outlet, launcher = connected(tmp_path, [])
-    client._on_message({"k": "welcome", "pid": 77, "fields": sorted(FIELDS - {"lease"})})
-    client.use_lease(Lease(1, outlet.now_us() + 10_000_000))
-    client.launch("a", TRUE)
-
-    assert [(message["k"], "lease" in message) for message in said(client)] == [("launch", False)]
     client.close()
     launcher.close()
 

@@ -21,8 +21,6 @@ ALL = ["ma0123abcd-2", "ma0123abcd-2", "ma0123abcd-br", "rules"]
 
 
 class Log:
-    has_old_launcher = False
-
     def __init__(self) -> None:
         self.events: list[str] = []
 

@@ -13,7 +13,7 @@ from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.exec_sessions import (
-    MAX_READ_BYTES,
+    BATCH_BYTES,
     MAX_WRITES,
     ControlExec,
     ExecResult,
@@ -90,6 +90,6 @@ def test_every_write_in_flight_is_answered_and_takes_effect_once_and_in_order(se
 def test_a_session_holds_no_more_than_its_windows() -> None:
     scene = Scene()
 
-    assert scene.ask(ReadExec(ID, "s", 0, MAX_READ_BYTES + 1)).reason == "invalid"
+    assert scene.ask(ReadExec(ID, "s", 0, BATCH_BYTES + 1)).reason == "invalid"
     answers = scene.write_at_once(list(range(1, MAX_WRITES + 2)))
     assert {answer.error for answer in answers} == {f"at most {MAX_WRITES} writes may wait for their answers"}

@@ -29,7 +29,6 @@ from mesos_actor.features.calls.shell.eviction import sweep_values
 from mesos_actor.features.calls.shell.pickling import FunctionCache, pickled_initializer, put
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
-from mesos_actor.features.calls.shell.unpickling import HUGE_BYTES
 from mesos_actor.features.calls.shell.wire import (
     ENDED,
     FAILURE,
@@ -57,7 +56,6 @@ from mesos_actor.features.calls.values import (
     Question,
 )
 from mesos_actor.protocol.environment import HOME_QUOTA_BYTES
-from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, Node, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.executors import (
@@ -200,35 +198,6 @@ def test_a_result_past_every_bound_fails_by_name(tmp_path: Path) -> None:
     status = worker.result()
 
     assert status.data[:1] == FAILURE and b"at most 150 bytes" in status.data
-
-
-@pytest.mark.parametrize(("fields", "initializer_bytes"), [({"modules": "a1"}, 0), ({"size_bytes": 9}, 0), ({}, 9)])
-def test_a_call_of_the_previous_release_does_not_run_without_what_it_needs(
-    tmp_path: Path, fields: dict[str, object], initializer_bytes: int
-) -> None:
-    data = msgspec.msgpack.encode({"pickled": pickle.dumps((abs, (1,), {})), **fields})
-
-    result, _ = outcome("t1", data, tmp_path, WorkerSettings(PYTHON, 1, initializer_bytes=initializer_bytes))
-
-    _, error = opened((result,))
-    assert isinstance(error, LocalError) and "the cluster was upgraded" in str(error)
-
-
-def test_the_previous_release_gets_a_huge_result_as_one_pickle(tmp_path: Path) -> None:
-    worker = Worker(tmp_path, WorkerSettings(PYTHON, 1, initializer_bytes=0))
-    worker.launch("t1", lambda: pickle.PickleBuffer(bytes(HUGE_BYTES)), (), {})
-
-    note = msgspec.msgpack.decode(worker.result().data[1:], type=FileNote)
-
-    assert len(pickle.loads((tmp_path / note.path).read_bytes()[1:])) == HUGE_BYTES
-
-
-def test_a_worker_of_the_previous_release_cannot_misread_the_settings() -> None:
-    class PreviousSettings(msgspec.Struct):
-        initializer_bytes: int = 0
-
-    with pytest.raises(msgspec.ValidationError):
-        msgspec.msgpack.decode(msgspec.msgpack.encode(WorkerSettings(PYTHON, 1)), type=PreviousSettings)
 
 
 # -- large values -----------------------------------------------------------------------------------------------------

@@ -84,7 +84,7 @@ def parse(data: dict[str, Any]) -> None:
     data = as_read(data)
     if "schedule" in data:
         spec = cron_spec(data)
-        CronSchedule(spec.schedule, spec.time_zone)
+        CronSchedule(spec.timing.schedule, spec.timing.time_zone)
     else:
         (batch_spec if "task" in data else service_spec)(data).check_names()
 

@@ -65,7 +65,7 @@ def _read_jobs(path: Path) -> Iterator[dict[str, Any]]:
         raise InvalidInput(f"{source.name} describes a {kind.value}; give files of services, batches and cron jobs")
 
     with source.located():
-        spec = cron_spec(source.data) if kind is FileKind.CRON_JOB else checked_batch(source.data, source.written)
+        spec = cron_spec(source.data).batch if kind is FileKind.CRON_JOB else checked_batch(source.data, source.written)
     yield source.data | {"name": spec.name}
 
 

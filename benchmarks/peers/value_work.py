@@ -83,7 +83,7 @@ def time_rows(system: System, rows: list[str]) -> dict[str, float]:
 def time_ours() -> dict[str, float]:
     from mesos_actor import ClusterExecutor
 
-    with ClusterExecutor(WORKERS, mem_mb=3_000) as pool:
+    with ClusterExecutor(WORKERS, mem=3_000) as pool:
         system = System(pool.submit, lambda future: future.result(), pool.put, lambda future: future.result())
         return time_rows(system, ["argument", "result", "put", "plain", "chain"])
 
@@ -121,7 +121,7 @@ def read_together(array: Any, directory: Path) -> float:
 def measure_memory() -> dict[str, float]:
     from mesos_actor import ClusterExecutor
 
-    with ClusterExecutor(READERS, cpus=0.25, mem_mb=1_000) as pool:
+    with ClusterExecutor(READERS, cpus=0.25, mem=1_000) as pool:
         idle_mib, busy_mib = (
             sum(pool.map(read_together, [make(mib)] * READERS, [Path.cwd() / str(mib)] * READERS))
             for mib in (0, READ_MIB)

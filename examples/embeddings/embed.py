@@ -48,7 +48,7 @@ def embed(model: torch.nn.Module, tokens: Tokens) -> torch.Tensor:
 
 def embed_on_cluster(model: torch.nn.Module, batches: list[Tokens]) -> list[torch.Tensor]:
     """With `retries`, the calls of a host that is lost run again on another."""
-    with mesos_actor.ClusterExecutor(mem_mb=1536, retries=2) as pool:
+    with mesos_actor.ClusterExecutor(mem=1536, retries=2) as pool:
         shared = pool.put(model)
         futures = [pool.submit(embed, shared, tokens) for tokens in batches]
         for done, _ in enumerate(as_completed(futures), start=1):

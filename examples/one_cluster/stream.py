@@ -35,7 +35,7 @@ class Consumers:
             ["python", "consumer.py"],
             name="consumer",
             cpus=0.5,
-            mem_mb=256,
+            mem=256,
             files=FILES,
             env={"STORAGE": self._address},
             secrets=["password"],

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
 from ...protocol.environment import PYTHON
+from ...protocol.errors import InvalidInput
 from ...protocol.messages.values import Command, ContainerSpec, Uri
 from ...protocol.messages.values.commands import WORKDIR_SCHEME
+
+if TYPE_CHECKING:
+    from ..jobs.specs.jobs import TaskSpec
 
 BUILDING = b"%"
 """First byte of the message that a worker repeats while it builds its environment; a text for the user follows."""
 BUILDING_TEXT = "building the Python environment"
 REQUIREMENTS_FILE = ".requirements.gz"
 MODULES_FILE = ".modules.zip"
+PLAIN = Command(())
 
 
 class Environment(NamedTuple):
@@ -26,13 +31,32 @@ class Environment(NamedTuple):
     requirements: bytes = b""
     """Compressed with gzip. The description has their digest."""
 
-    def command(self, module: str) -> Command:
-        """Return the command that runs `module` here."""
+    def command(self, module: str, surroundings: Command = PLAIN) -> Command:
+        """Return the command that runs `module` here, with the variables, files and container of `surroundings`."""
         if self.image:
-            return Command((self.description, "-m", module), container=ContainerSpec(self.image, entrypoint=()))
-        argv = ("/bin/sh", "-c", f'exec "${{{PYTHON}:-python3}}" -m {module} "$@"', "sh")
-        files = (Uri(REQUIREMENTS_FILE, data=self.requirements),) if self.requirements else ()
-        return Command((*argv, self.description) if self.description else argv, uris=files)
+            container = surroundings.container or ContainerSpec(self.image)
+            container = replace(container, entrypoint=container.entrypoint or ())
+            return replace(surroundings, argv=(self.description, "-m", module), container=container)
+
+        argv: tuple[str, ...] = ("/bin/sh", "-c", f'exec "${{{PYTHON}:-python3}}" -m {module} "$@"', "sh")
+        if self.description:
+            argv += (self.description,)
+        uris = surroundings.uris
+        if self.requirements:
+            uris += (Uri(REQUIREMENTS_FILE, data=self.requirements),)
+        return replace(surroundings, argv=argv, uris=uris)
+
+
+def surroundings_of(task: TaskSpec) -> Command:
+    """Return all that a worker's command has from the options `task`. Raises InvalidInput for what no worker has."""
+    command = task.to_command()
+    if command.expands:
+        raise InvalidInput("env: only a command gets {{ variables }} replaced; pass such a text as an argument")
+    if relation := next((rule for rule in task.parsed_constraints("task") if rule.is_relation), None):
+        raise InvalidInput(f"constraints: {relation} is a relation, which workers do not have; remove it")
+
+    # A worker finds its sandbox by starting there, and an image would choose another directory.
+    return replace(command, argv=(), cwd="." if command.image else "")
 
 
 def with_modules(command: Command, workdir: str) -> Command:

@@ -8,20 +8,10 @@ from typing import NamedTuple, Protocol
 from ...protocol.messages.values import Status
 from ...protocol.ownership import EVICTORS
 from ...protocol.task_state import Reason, TaskState
-from ..jobs.batch.attempts import AttemptEnd, counts_as_loss
+from ..jobs.batch.attempts import AttemptEnd, counts_as_loss, may_have_written
 from ..jobs.batch.records import Instance
 from ..jobs.specs.jobs import TaskSpec
 from .results import CommandLocation, CommandResult, CommandState
-
-_NEVER_RAN = frozenset(
-    {
-        Reason.CONTAINER_LAUNCH_FAILED,
-        Reason.FETCH_FAILED,
-        Reason.NO_FREE_PROCESSORS,
-        Reason.STORAGE_FULL,
-        Reason.TASK_KILLED_DURING_LAUNCH,
-    }
-)
 
 
 class Chunk(NamedTuple):
@@ -103,11 +93,6 @@ class CommandRun:
         if self.attempt is None or self.attempt.end is not None:
             return None
         return self.attempt
-
-
-def may_have_written(state: str, reason: str) -> bool:
-    """Whether a task that is in this state for this reason has run and ended, so that it may have output."""
-    return state in (TaskState.FINISHED, TaskState.FAILED, TaskState.KILLED) and reason not in _NEVER_RAN
 
 
 def has_started(status: Status) -> bool:

@@ -73,8 +73,8 @@ class Cron(Framework):
     failover_timeout_s = FAILOVER_TIMEOUT_S
 
     def __init__(self, spec: CronSpec, make_schedule: MakeSchedule) -> None:
-        self.name = spec.name
-        self.roles = (spec.role,)  # it takes no offers, but the role decides who may create and see it
+        self.name = spec.batch.name
+        self.roles = (spec.batch.role,)  # it takes no offers, but the role decides who may create and see it
         self._make_schedule = make_schedule
         self._set_spec(spec)
         self.cursor = Cursor(0)
@@ -93,9 +93,9 @@ class Cron(Framework):
         """Why the latest submission was refused."""
 
     def _set_spec(self, spec: CronSpec) -> None:
-        self.schedule = self._make_schedule(spec.schedule, spec.time_zone)
+        self.schedule = self._make_schedule(spec.timing.schedule, spec.timing.time_zone)
         self.spec = spec
-        self.labels = {"mesos-actor/kind": "cron", **batch_spec(spec.batch({})).labels()}
+        self.labels = {"mesos-actor/kind": "cron", **spec.batch.labels()}
 
     def on_start(self) -> None:
         self.suppress()
@@ -194,7 +194,7 @@ class Cron(Framework):
         self._add_run(latest_s, manual=False)
 
     def _is_too_late(self, scheduled_s: int) -> bool:
-        return self.now_s - scheduled_s > self.spec.starting_deadline_s
+        return self.now_s - scheduled_s > self.spec.timing.starting_deadline_s
 
     def _add_run(self, scheduled_s: int, manual: bool) -> None:
         """Add a run and apply the overlap policy."""
@@ -202,9 +202,9 @@ class Cron(Framework):
         run = self._new_run(scheduled_s, manual)
         if len(active) >= MAX_ACTIVE_RUNS:
             self._end_run(run, f"skipped: {MAX_ACTIVE_RUNS} runs were still active")
-        elif active and self.spec.overlap == "skip":
+        elif active and self.spec.timing.overlap == "skip":
             self._end_run(run, f"skipped: run {active[-1].number} was still active")
-        elif self.spec.overlap == "replace":
+        elif self.spec.timing.overlap == "replace":
             for other in active:
                 other.replaced_by = other.replaced_by or run.number
                 self._store(other)
@@ -216,8 +216,8 @@ class Cron(Framework):
         if operation_id in self._orders:
             return
 
-        data = self.spec.batch({SCHEDULED_TIME: self.schedule.text(run.scheduled_s)})
-        if self.spec.role == "*":  # the owner's default role may have changed since
+        data = self.spec.run_keys({SCHEDULED_TIME: self.schedule.text(run.scheduled_s)})
+        if self.spec.batch.role == "*":  # the owner's default role may have changed since
             data["role"] = self.roles[0]
 
         # A cron job outlives hosts, so each run gets the default memory of its own day.
@@ -326,7 +326,7 @@ class Cron(Framework):
     def _trim_history(self) -> None:
         ended = [run for run in self.runs.values() if run.outcome]
         ended.sort(key=lambda run: run.ended_s)
-        for old in ended[: -self.spec.history]:
+        for old in ended[: -self.spec.timing.history]:
             del self.runs[old.number]
             self.persist(f"{_RUN}{old.number}", None)
 
@@ -358,21 +358,21 @@ class Cron(Framework):
                 raise InvalidInput("a cron job takes the instructions apply, trigger, suspend, resume and show")
 
     def _apply(self, spec: CronSpec) -> None:
-        if spec.name != self.name:
-            raise InvalidInput(f"name: {spec.name!r} is not {self.name!r}; apply it as a new cron job")
+        if spec.batch.name != self.name:
+            raise InvalidInput(f"name: {spec.batch.name!r} is not {self.name!r}; apply it as a new cron job")
 
         before = self.spec
         labels_before = self.labels
         self._set_spec(spec)
-        self.persist(SPEC_KEY, msgspec.json.encode(spec))
+        self.persist(SPEC_KEY, msgspec.json.encode(spec.to_file()))
         self.persist(NEW_DEFAULTS, b"true")
         if self.labels != labels_before:
             self.update_info()
-        if spec.batch({}) != before.batch({}):
+        if spec.batch_keys != before.batch_keys:
             for run in self.active():
                 run.is_outdated = not self._awaits_predecessor(run)  # such a run gets the new file anyway
                 self._store(run)
-        if (spec.schedule, spec.time_zone) != (before.schedule, before.time_zone):
+        if (spec.timing.schedule, spec.timing.time_zone) != (before.timing.schedule, before.timing.time_zone):
             self._advance_cursor()  # the past times of a new schedule were not missed
 
     def show(self) -> dict[str, Any]:
@@ -397,12 +397,12 @@ class Cron(Framework):
             for run in self.runs.values()
         ]
         return {
-            **{field: getattr(self.spec, field) for field in self.spec.__struct_fields__ if field != "task"},
-            "preemptible": self.spec.preemptible,
+            **{key: getattr(self.spec.batch, key) for key in ("name", "role", "priority", "preemptible", "notify")},
+            **msgspec.structs.asdict(self.spec.timing),
             "framework_id": self.framework_id,
             "state": state,
             "next": next_run,
             "problem": self.problem,
             "runs": runs,
-            "spec": msgspec.to_builtins(self.spec),
+            "spec": self.spec.to_file(),
         }

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import inspect
 import random
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Iterator, Mapping
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -14,7 +14,6 @@ from typing import (
     ParamSpec,
     Protocol,
     Self,
-    TypedDict,
     TypeVar,
     Unpack,
     overload,
@@ -23,6 +22,7 @@ from typing import (
 import msgspec
 
 from ...protocol.errors import InvalidInput, LocalError, MesosActorError
+from ..jobs.specs.options import TaskOptions
 from .frames import MAX_NAME_CHARS, Name, Outcome, RestartType, Strategy
 
 
@@ -269,27 +269,14 @@ def _no_attribute(kind: str, name: str, call: str) -> AttributeError:
     return AttributeError(f"{kind} has no attribute {name!r}; to call an actor's method, write {call}")
 
 
-class SpawnOptions(TypedDict, total=False):
-    """The options of `spawn` and `spawn_group`; see docs/python/actors.md."""
+class SpawnOptions(TaskOptions, total=False):
+    """The options of `spawn` and `spawn_group`: the keys of a `[[task]]`, and these. See docs/python/actors.md.
+
+    By default an actor gets 0.1 `cpus` and 128 MiB of `mem`. A worker process takes 48 MiB more.
+    """
 
     kwargs: Mapping[str, Any]
     """Keyword arguments for the constructor."""
-    cpus: float
-    """By default 0.1."""
-    mem_mb: float
-    """By default 128. A worker process takes 48 more."""
-    gpus: int
-    """Whole GPUs, which only this actor's process sees."""
-    resources: Mapping[str, float]
-    """Further scalar resources, such as `{"licences": 1}`."""
-    env: Mapping[str, str]
-    """Environment variables of the actor's process. Its children inherit them."""
-    secrets: Sequence[str]
-    """Names of the role's secrets, which the actor finds as files in MESOS_ACTOR_SECRETS."""
-    credential: bool
-    """Whether the actor may use the cluster itself, with your rights. A child can get only what its parent has."""
-    constraints: Sequence[str]
-    """Conditions on the agent, such as `"rack==r1"` (docs/work/placement.md), without relations."""
     detached: bool
     """True: the actor outlives this program. It needs a name."""
     restart: RestartType
@@ -428,7 +415,7 @@ class Actor:
         its `max_restarts`.
 
         Example:
-            child = await self.spawn(Counter, mem_mb=64)
+            child = await self.spawn(Counter, mem=64)
 
         Args:
             kind: The actor's class.

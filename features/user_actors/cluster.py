@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 import abc
-import difflib
 import inspect
 import random
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple, NoReturn, Protocol, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Protocol, Self, TypeVar, Unpack
 
 import msgspec
 
 from ...actors.callback_names import check_callbacks
 from ...actors.framework_parts.absence import leaving_text
-from ...protocol.durations import FAILOVER_TIMEOUT_S
+from ...protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
 from ...protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
-from ...protocol.resources.bundle import Resources
-from ...protocol.validation.secrets import secrets_error
-from ..calls.environment import Environment
+from ..calls.environment import Environment, surroundings_of
 from ..calls.values import Handle, Outbox, Parcel
+from ..jobs.specs.entrances import ACTORS
+from ..jobs.specs.options import (
+    STAND_IN,
+    TaskOptions,
+    as_parsed,
+    batch_of,
+    check_options,
+    errors_by_option,
+)
 from . import frames
 from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name, error_of
 from .api import SpawnOptions as SpawnOptions
@@ -29,8 +35,17 @@ from .codec import Codec, MakeArray, encode_arguments, encoded, name_of
 from .directory import HEARTBEAT_S
 from .frames import MAX_NAMES, MAX_RECORD_BYTES, PROGRAM, ActorInfo, Location, Outcome, Spec
 
+if TYPE_CHECKING:
+    from ..jobs.specs.jobs import TaskSpec
+
 A = TypeVar("A", bound=Actor)
 
+DEFAULTS = {"cpus": 0.1}
+OF_THE_PROCESS = (
+    *("container", "packages", "workdir", "uris", "cwd", "env_file", "secret_env"),
+    *("user", "umask", "rlimits", "output"),
+)
+"""The options that only a program on a real cluster can give an actor. A child has those of its parent."""
 MAX_ARGUMENTS_BYTES = MAX_RECORD_BYTES // 2
 CLOSE_S = 10.0
 """How long `close` waits for unfinished calls, and then for the supervisor."""
@@ -82,7 +97,6 @@ class BaseCluster(abc.ABC):
         make_array: Builds a NumPy array from its dtype, shape and bytes.
     """
 
-    _environment = Environment()
     _outbox: Outbox
     _failover_timeout_s = FAILOVER_TIMEOUT_S
 
@@ -296,9 +310,9 @@ class BaseCluster(abc.ABC):
         self, kind: type[A], args: tuple[Any, ...], names: list[str], group: str | None, options: SpawnOptions
     ) -> list[Ref[A]]:
         outbox = None if options.get("detached") else self._outbox
-        spec, parcel = checked_spec(kind, args, group, self.identity, options, self._codec, outbox)
-        code, modules, workdir = self._pack(kind)
-        description, image, requirements = self._environment
+        task, (description, image, requirements) = self._admit(task_keys(kind, options))
+        spec, parcel = checked_spec(kind, args, group, self.identity, options, task, self._codec, outbox)
+        code, modules, workdir = self._pack(kind, task)
         spec = msgspec.structs.replace(
             spec, failover_timeout_s=self._failover_timeout_s, environment=description, image=image, workdir=workdir
         )
@@ -315,6 +329,10 @@ class BaseCluster(abc.ABC):
             if parcel is not None and not is_refused and not self._is_closed:
                 self._post(partial(_supply, names, parcel))
         return [Ref(name, self) for name in names]
+
+    def _admit(self, keys: dict[str, Any]) -> tuple[TaskSpec, Environment]:
+        """Return an actor's checked options and its environment. Only a real cluster starts a process for it."""
+        return plain_task({key: value for key, value in keys.items() if key not in OF_THE_PROCESS}), Environment()
 
     def _own_actors(self) -> None:
         self._owns_actors = True
@@ -366,7 +384,7 @@ class BaseCluster(abc.ABC):
     def _submit(self, call: Call) -> None: ...
 
     @abc.abstractmethod
-    def _pack(self, kind: type[Actor]) -> Packed:
+    def _pack(self, kind: type[Actor], task: TaskSpec) -> Packed:
         """Make the class available to workers. Raises InvalidInput, Unavailable."""
 
     @abc.abstractmethod
@@ -397,23 +415,43 @@ def new_name(kind: type[Actor], token: str) -> str:
     return f"{plain or 'actor'}-{token[:12]}"
 
 
+def task_keys(kind: type[Actor], options: SpawnOptions) -> dict[str, Any]:
+    """Return those options of a `spawn` that are keys of a job file. Raises InvalidInput."""
+    if not (isinstance(kind, type) and issubclass(kind, Actor)):  # pyright: ignore[reportUnnecessaryIsInstance]
+        raise InvalidInput(f"spawn: {kind!r} is not a subclass of mesos_actor.Actor; give the class itself")
+    check_callbacks(kind, Actor, may_be_async=True)
+
+    own = SpawnOptions.__optional_keys__ - TaskOptions.__optional_keys__
+    keys = {key: value for key, value in options.items() if key not in own}
+    for key in keys:
+        if key not in TaskOptions.__optional_keys__ and key in inspect.signature(kind.__init__).parameters:
+            raise InvalidInput(f"{key}: is no option of spawn; pass it to the constructor as kwargs={{{key!r}: ...}}")
+    check_options(ACTORS, keys, is_of_task=True, others=sorted(own))
+    return as_parsed(keys)
+
+
+def plain_task(keys: dict[str, Any]) -> TaskSpec:
+    """Check the keys of an actor that needs no admission, because it has no files and no image of its own."""
+    from ..jobs.specs.jobs import batch_spec  # most workers spawn nothing, and start sooner without the specs
+
+    for key in filter(keys.__contains__, OF_THE_PROCESS):
+        raise InvalidInput(f"{key}: a child has that of its parent; give it to the parent's spawn")
+    with errors_by_option():
+        return batch_spec(batch_of("actor", DEFAULTS | keys | STAND_IN)).task[0]
+
+
 def checked_spec(
     kind: type[Actor],
     args: tuple[Any, ...],
     group: str | None,
     owner: str,
     options: SpawnOptions,
+    task: TaskSpec,
     codec: Codec,
     outbox: Outbox | None = None,
 ) -> tuple[Spec, Parcel | None]:
     """Return the spec for the arguments of a `spawn`, and their large values, which need an `outbox` that outlasts the
     actor. Raises InvalidInput."""
-    if not (isinstance(kind, type) and issubclass(kind, Actor)):  # pyright: ignore[reportUnnecessaryIsInstance]
-        raise InvalidInput(f"spawn: {kind!r} is not a subclass of mesos_actor.Actor; give the class itself")
-    check_callbacks(kind, Actor, may_be_async=True)
-    if unknown := sorted(set(options) - set(SpawnOptions.__annotations__)):
-        raise InvalidInput(f"{unknown[0]}: is no option of spawn; {_instead_of(unknown[0], kind)}")
-
     given = (args, dict(options.get("kwargs", {})))
     parcel = None
     if outbox is None:
@@ -422,7 +460,7 @@ def checked_spec(
         arguments, parcel = encode_arguments("arguments", given, outbox, MAX_ARGUMENTS_BYTES)
     codec.check(kind, arguments, parcel)
 
-    spec = _spec(kind, arguments, group, "" if options.get("detached") else owner, options)
+    spec = _spec(kind, arguments, group, "" if options.get("detached") else owner, options, task)
     try:
         msgspec.json.decode(msgspec.json.encode(spec), type=Spec)
     except msgspec.ValidationError as error:
@@ -430,43 +468,25 @@ def checked_spec(
     return spec, parcel
 
 
-def _instead_of(option: str, kind: type[Actor]) -> str:
-    """Say what to write in place of an unknown option."""
-    if option in inspect.signature(kind.__init__).parameters:
-        return f"pass it to the constructor as kwargs={{{option!r}: ...}}"
-    if "disk" in option:
-        return "write resources={'disk': ...}"
-    if close := difflib.get_close_matches(option.replace("memory", "mem"), SpawnOptions.__annotations__, 1):
-        return f"did you mean {close[0]}?"
-    return f"these are name, {', '.join(SpawnOptions.__annotations__)}"
-
-
-def _spec(kind: type[Actor], arguments: bytes, group: str | None, owner: str, options: SpawnOptions) -> Spec:
+def _spec(
+    kind: type[Actor], arguments: bytes, group: str | None, owner: str, options: SpawnOptions, task: TaskSpec
+) -> Spec:
     if group is None and "strategy" in options:
         raise InvalidInput("strategy: applies only to a group; name one")
-    if isinstance(options.get("constraints"), str):
-        raise InvalidInput(f"constraints: give a list, such as [{options.get('constraints')!r}]")
-    if not all(isinstance(text, str) for pair in options.get("env", {}).items() for text in pair):
-        raise InvalidInput("env: names and values must be strings; convert them with str()")
-    if problem := secrets_error(options.get("secrets", ())):
-        raise InvalidInput(f"secrets: {problem}")
     ports = options.get("lane_ports")
     if ports is not None and (not isinstance(ports, range) or not ports or ports.step != 1):
         raise InvalidInput(f"lane_ports: {ports!r} is not a range of ports; give one such as range(7000, 7100)")
-    amounts: dict[str, Any] = {"cpus": options.get("cpus", 0.1), "mem": options.get("mem_mb", 128)}
-    amounts.update(options.get("resources", {}))
-    if "gpus" in options and amounts.setdefault("gpus", options["gpus"]) != options["gpus"]:
-        raise InvalidInput("gpus: `resources` has another number of GPUs; remove it there")
-    if amounts.get("gpus") and options.get("shared"):
+    if task.gpus and options.get("shared"):
         raise InvalidInput("shared: the actors of a process would share its GPUs; leave it out")
-    resources = Resources.of(**amounts)
-    if not resources:
-        raise InvalidInput("cpus, mem_mb: an actor needs resources; make one of them positive")
+
+    # A child may differ from its parent in its variables, secrets and key, so the spec has them apart from the rest.
+    shared = msgspec.structs.replace(surroundings_of(task), env={}, credential=False)
+    shared = msgspec.structs.replace(shared, secrets=tuple(task.secret_env.values()))
     return Spec(
         class_name=kind.__qualname__,
         arguments=arguments,
-        resources=resources,
-        constraints=tuple(options.get("constraints", ())),
+        resources=task.resources("task"),
+        constraints=tuple(map(str, task.parsed_constraints("task"))),
         restart=options.get("restart", "transient"),
         max_restarts=options.get("max_restarts", 5),
         period_s=options.get("period_s", 60.0),
@@ -475,9 +495,11 @@ def _spec(kind: type[Actor], arguments: bytes, group: str | None, owner: str, op
         shared=options.get("shared", False),
         lane_ports=None if ports is None else (ports[0], ports[-1]),
         owner=owner,
-        env=dict(options.get("env", {})),
-        secrets=tuple(options.get("secrets", ())),
-        credential=options.get("credential", False),
+        env=task.env,
+        secrets=task.secrets,
+        credential=task.credential,
+        surroundings=shared,
+        time_limit_s=duration_ms(task.time_limit, "time_limit") / 1_000,
     )
 
 

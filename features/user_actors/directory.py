@@ -16,12 +16,13 @@ from ...actors.constraints import parse_constraint
 from ...protocol.durations import rounded_up
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.messages.values import Command
+from ...protocol.messages.values.commands import WORKDIR_SCHEME
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
 from ...protocol.validation.rules import command_error
 from ...protocol.validation.secrets import secrets_error
 from ...protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB
-from ..calls.environment import Environment, image_hint
+from ..calls.environment import Environment, image_hint, with_modules
 from ..calls.lane import digest_of
 from . import frames
 from .frames import TENURE_S, ActorInfo, LaneAddress, Location, Spec, encode
@@ -43,6 +44,8 @@ MAX_TOKENS = 200
 MAX_REMEMBERED = 200
 """Actors that have ended and have no state are remembered up to this number, for their reasons."""
 MAX_ENV_BYTES = 32 << 10
+MAX_SURROUNDINGS_BYTES = 384 << 10
+"""They share one record with the arguments and the variables."""
 MAX_OUTPUT_BYTES = 1 << 20
 MAX_OUTPUTS = 2_000
 """Limits on the output that waits for programs. The oldest is dropped."""
@@ -80,6 +83,8 @@ class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
     reason: str = ""
     #: Why the current incarnation must fail: one of its children has exceeded its restarts.
     escalation: str = ""
+    #: When its time limit ends, counted from the start of its first incarnation; 0: never, or not started.
+    ends_s: float = 0.0
 
     @property
     def task_id(self) -> str:
@@ -175,7 +180,15 @@ class Directory:
                 and now_s - seen_s > (timeout_s := timeouts_s.get(owner, 0)) + 2 * HEARTBEAT_S
             ):
                 why = f"its program had no contact with the cluster for more than {rounded_up(timeout_s)}"
-                self._stop(frames.Stop("", owner=owner), f"{why} (failover_timeout_s)")
+                self._stop(frames.Stop("", owner=owner), f"{why} (failover_timeout)")
+
+    def end_overdue(self, now_s: float) -> None:
+        """Let the actors fail whose time limit is over. They keep their state, like all that fail."""
+        for entry in self.entries.values():
+            if entry.is_wanted and 0 < entry.ends_s <= now_s:
+                entry.fate = "failed"
+                entry.reason = f"it has reached its time limit of {entry.spec.time_limit_s:g} s (time_limit)"
+                self._settle(entry)
 
     def _spawn(self, order: frames.Spawn, now_s: float) -> None:
         spec = order.spec
@@ -183,10 +196,10 @@ class Directory:
         _check_variables(spec.env)
         if problem := secrets_error(spec.secrets):
             raise InvalidInput(f"secrets: {problem}")
-        if names and spec.workdir and len({spec.workdir, *self.workdirs()}) > MAX_WORKDIRS_PER_JOB:
+        if names and len({*_archives_of(spec), *self.workdirs()}) > MAX_WORKDIRS_PER_JOB:
             raise InvalidInput(
-                f"the namespace's actors have {MAX_WORKDIRS_PER_JOB} different versions of their programs' modules, "
-                "which is the most; stop older actors, or use another namespace"
+                f"the namespace's actors have {MAX_WORKDIRS_PER_JOB} different versions of their programs' modules "
+                "and folders, which is the most; stop older actors, or use another namespace"
             )
         for text in spec.constraints:
             if parse_constraint(text).is_relation:
@@ -194,7 +207,8 @@ class Directory:
         if other := next((member for member in self._members(spec.group) if _rules(member.spec) != _rules(spec)), None):
             text = f"{other.name} has strategy, max_restarts and period_s {_rules(other.spec)}"
             raise InvalidInput(f"group {spec.group!r}: {text}; give all members the same")
-        needed_bytes = len(names) * (len(spec.arguments) + len(encode(spec.env)) + ENTRY_BYTES) + len(order.code)
+        spec_bytes = len(spec.arguments) + len(encode(spec.env)) + _checked_size_bytes(spec.surroundings)
+        needed_bytes = len(names) * (spec_bytes + ENTRY_BYTES) + len(order.code)
         if names and (text := self._room_error(needed_bytes + len(order.requirements))):
             raise InvalidInput(text)
         code = self._keep_code(order.code) if names else ""
@@ -295,8 +309,8 @@ class Directory:
         return Environment(entry.spec.environment, entry.spec.image, self._records.get(_CODE + entry.requirements, b""))
 
     def workdirs(self) -> list[str]:
-        """Return the archives of modules that the masters must keep, because actors may start from them."""
-        return sorted({entry.spec.workdir for entry in self.entries.values() if entry.is_wanted} - {""})
+        """Return the archives that the masters must keep, because actors may start from them."""
+        return sorted({name for entry in self.entries.values() if entry.is_wanted for name in _archives_of(entry.spec)})
 
     def on_building(self, executor_id: str, text: str, now_s: float) -> None:
         """Note a worker's progress. Failures do not age meanwhile, or a slow build that fails would repeat forever."""
@@ -329,6 +343,9 @@ class Directory:
         if message.address is not None:
             self._addresses[entry.name] = message.address
             return frames.Grant(message.task_id, message.sent_s, commit)
+        if entry.spec.time_limit_s and not entry.ends_s:
+            entry.ends_s = now_s + entry.spec.time_limit_s
+            self._save(entry)
         records = {key: self._records[f"{_STATE}{entry.name}/{key}"] for key in self._state[entry.name]}
         start = frames.Start(self._records[_CODE + entry.code], entry.spec.arguments, records)
         return frames.Grant(message.task_id, message.sent_s, commit, start)
@@ -358,6 +375,7 @@ class Directory:
             image=image,
             env=parent.spec.env | order.spec.env,
             workdir=parent.spec.workdir,
+            surroundings=parent.spec.surroundings,
         )
         return msgspec.structs.replace(order, spec=spec, modules=parent.modules, requirements=requirements)
 
@@ -445,7 +463,7 @@ class Directory:
     def _settle(self, entry: Entry) -> None:
         """Save an entry, and delete the state of an actor that has ended for good."""
         if not entry.is_wanted and not entry.agent_id:
-            entry.spec = msgspec.structs.replace(entry.spec, arguments=b"", env={})
+            entry.spec = msgspec.structs.replace(entry.spec, arguments=b"", env={}, surroundings=Command(()))
             for key in list(self._state[entry.name]) if not entry.keeps_state else ():
                 del self._state[entry.name][key]
                 self._put(f"{_STATE}{entry.name}/{key}", None)
@@ -525,6 +543,18 @@ def _check_variables(env: dict[str, str]) -> None:
         problem = str(error)
     if problem:
         raise InvalidInput(f"env: {problem}")
+
+
+def _checked_size_bytes(surroundings: Command) -> int:
+    size_bytes = len(encode(surroundings))
+    if size_bytes > MAX_SURROUNDINGS_BYTES:
+        raise InvalidInput(f"uris: an actor's files have more than {MAX_SURROUNDINGS_BYTES} bytes; send a workdir")
+    return size_bytes
+
+
+def _archives_of(spec: Spec) -> list[str]:
+    sources = (uri.path for uri in with_modules(spec.surroundings, spec.workdir).uris)
+    return [source.removeprefix(WORKDIR_SCHEME) for source in sources if source.startswith(WORKDIR_SCHEME)]
 
 
 def _printed_bytes(printed: frames.Printed) -> int:

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from ...protocol.durations import FAILOVER_TIMEOUT_S
+from ...protocol.messages.values import Command
 from ...protocol.resources.bundle import Resources
 from ..calls.lane import Position
 from ..calls.values import Answer, Question
@@ -163,6 +164,9 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     credential: bool = False
     workdir: Annotated[str, Meta(max_length=400)] = ""
     """Names the archive of the program's own modules on the masters; empty if there is none."""
+    surroundings: Command = Command(())
+    """The rest of its worker's command: the container, the files, the user and so on. Children inherit it."""
+    time_limit_s: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
 
 
 class Code(Struct, frozen=True):

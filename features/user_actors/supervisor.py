@@ -185,6 +185,7 @@ class ActorSupervisor(Framework):
         elif name == "check":
             self.set_timer("check", CHECK_S)
             self.directory.expire_owners(self.now_s)
+            self.directory.end_overdue(self.now_s)
             # This need not hold up a spawn: the masters keep a new archive for a while even if no job names it.
             if self.labels != self._wanted_labels():
                 self.labels = self._wanted_labels()
@@ -317,7 +318,7 @@ def _shapes(entries: list[Entry]) -> list[tuple[tuple[Resources, tuple[str, ...]
 
 def _process_key(entry: Entry) -> object:
     spec = entry.spec
-    code = (entry.modules, spec.workdir, spec.environment, spec.image)
+    code = (entry.modules, spec.workdir, spec.environment, spec.image, encode(spec.surroundings))
     return code, spec.secrets, spec.credential, spec.lane_ports, frozenset(spec.env.items())
 
 
@@ -358,7 +359,8 @@ class _Site:
         if unmet := first_unmet(map(parse_constraint, spec.constraints), offer):
             return unmet
         environment = directory.environment_of(entry)
-        if self._carried_bytes + len(environment.requirements) > MAX_TASKS_BYTES // 2:
+        carried_bytes = len(environment.requirements) + len(encode(spec.surroundings))
+        if self._carried_bytes + carried_bytes > MAX_TASKS_BYTES // 2:
             return "the actor waits for the next offer, because one message holds no more"
         neighbour = self._shared.get(_process_key(entry)) if spec.shared else None
         overhead = Resources() if neighbour else self._free.take(WORKER_RESOURCES)
@@ -367,9 +369,10 @@ class _Site:
             return f"the actor needs {spec.resources + WORKER_RESOURCES}; {offer.hostname} offers {self._free}"
         self._free = self._free - overhead - share
         worker = (neighbour.executor_id, neighbour.executor_resources) if neighbour else (entry.task_id, overhead)
-        self._carried_bytes += len(environment.requirements)
-        command = with_modules(environment.command(WORKER_MODULE), spec.workdir)
-        command = msgspec.structs.replace(command, env=spec.env, secrets=spec.secrets, credential=spec.credential)
+        self._carried_bytes += carried_bytes
+        command = with_modules(environment.command(WORKER_MODULE, spec.surroundings), spec.workdir)
+        secrets = tuple(dict.fromkeys(spec.secrets + command.secrets))
+        command = msgspec.structs.replace(command, env=spec.env, secrets=secrets, credential=spec.credential)
         executor = ExecutorInfo(ExecutorId(worker[0]), command, worker[1], SHUTDOWN_GRACE_MS)
         data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports, program=entry.program))
         self.tasks.append(Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data))

@@ -22,7 +22,7 @@ from ..calls.inbox import Inbox, Source
 from ..calls.values import Manifest, Outbox, Question, size_of
 from .api import Actor, DeadLetter, Handler, Ref, Rejected, SpawnOptions, checked_name, error_of
 from .caller import Call
-from .cluster import checked_spec, new_name
+from .cluster import checked_spec, new_name, plain_task, task_keys
 from .codec import Codec, constructor_of, encode_arguments, encode_stored, encoded, handlers_of, manifest_of, name_of
 from .frames import (
     BATCH_BYTES,
@@ -628,7 +628,8 @@ class Turns:
     ) -> Promise:
         if name is None and options.get("detached"):
             raise InvalidInput("detached: nobody else could find this actor; give it a name")
-        spec, _ = checked_spec(kind, args, group, self.name, options, self._codec)
+        task = plain_task(task_keys(kind, options))
+        spec, _ = checked_spec(kind, args, group, self.name, options, task, self._codec)
         token = self._token()
         name = new_name(kind, token) if name is None else checked_name("name", name)
         return self._order(Spawn(token, (name,), spec, self._host.pack(kind)), Ref(name, self))

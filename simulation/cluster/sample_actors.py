@@ -39,7 +39,7 @@ class Ancestor(Actor):
             name = self.rng.choice((None, f"descendant{self._descendants}"))
             shared = self._shared
             self._child = await self.spawn(
-                Ancestor, self._descendants - 1, shared, name=name, mem_mb=8, shared=shared, max_restarts=1
+                Ancestor, self._descendants - 1, shared, name=name, mem=8, shared=shared, max_restarts=1
             )
 
     async def append(self, number: int, depth: int) -> None:
@@ -81,7 +81,7 @@ class ActorUser(SimProgram):
     def _play(self, step: UseActors, rng: random.Random) -> Iterator[Sequence[Answer[Any]]]:
         """Yield the answers that must have arrived before the program goes on."""
         while True:
-            root = self.spawn(Ancestor, 2, step.shared, mem_mb=8, shared=step.shared, max_restarts=1_000)
+            root = self.spawn(Ancestor, 2, step.shared, mem=8, shared=step.shared, max_restarts=1_000)
             yield self._orders
             try:
                 self._orders.pop().result()

@@ -269,7 +269,7 @@ class SimProgram(BaseCluster):
         if len(self._calls) == 1:
             self._post(lambda client: client.submit(self._calls))
 
-    def _pack(self, kind: type[Actor]) -> Packed:
+    def _pack(self, kind: type[Actor], task: object) -> Packed:
         return Packed(self._actors.classes.code_of(kind))
 
     def _put(self, value: Any) -> Handle:

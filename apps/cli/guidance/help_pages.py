@@ -19,7 +19,7 @@ TASK_OPTION_GROUPS = {
     "Output and results": "stdout stderr output-file output-limit notify json",
     "When and where to start": "after start-at hold nice priority role constraint placement exclusive",
     "More about resources": "disk gpu-mem ports resource limit rlimit preemptible revocable revocable-cpus",
-    "Environment": "cwd user env-all secret credential",
+    "Environment": "cwd user env-all secret credential key",
     "Containers": "volume network publish entrypoint pull pull-secret read-only container-type no-reuse",
     "How tasks end": "idle-limit warn-before warn-signal requeues kill-grace stop-signal health-cmd parent",
     "Reaching the cluster": "masters key-dir context insecure timeout failover-timeout",

@@ -22,14 +22,15 @@ from ....actors.framework_parts.absence import expiry_text, leaving_text
 from ....features.commands.instances import INTERRUPT, FailedInstance, InstanceScheduler
 from ....features.commands.results import CommandLocation, CommandState
 from ....features.commands.runs import Attempt, Chunk
-from ....features.job_client.shell import advice, own_variables
+from ....features.job_client.shell import advice
+from ....features.job_client.shell.admission import admit
 from ....features.job_client.shell.local_files import checked_batch, with_local_files
 from ....features.jobs.batch.attempts import InstanceRecord
 from ....features.jobs.batch.output_names import DISCARD, earlier_name, file_name
 from ....features.jobs.batch.records import Instance
-from ....features.jobs.shell.time_limits import ask_time_limit
 from ....features.jobs.shell.watchdog import Watchdog
-from ....features.jobs.specs.fields import archives_in, index_texts
+from ....features.jobs.specs.entrances import RUN
+from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
 from ....protocol.errors import InvalidInput, LocalError, Unavailable
@@ -46,7 +47,7 @@ from ..exit_status import Exit, exit_of_task, signal_name
 from ..options import SLOWEST_CLUSTER, FailoverTimeout
 from ..output import note
 from .task_options import (
-    TaskOptions,
+    GivenOptions,
     passed_names,
     with_task_options,
     without_spec_location,
@@ -545,8 +546,6 @@ def run_in_foreground(
     watchdog = Watchdog(cluster, log)
     batch.tell_id = watchdog.guard_framework
 
-    # Only for the refusal: `run` stores no definition, and the master gives its tasks the default.
-    cluster.ask(lambda client: ask_time_limit(client, batch.task_spec.time_request(spec.role)))
     without_secrets = replace(batch.task_spec, secrets=(), secret_env={})  # a launch names a missing one
     obstacle = advice.obstacle(cluster, spec.role, [without_secrets])
     if obstacle:
@@ -641,7 +640,7 @@ def run_command(
         ),
     ] = None,
     *,
-    given: TaskOptions,
+    given: GivenOptions,
     interactive: Annotated[
         bool,
         Option("--interactive", "-i", help="With -t: type into the task's terminal. Other input is always passed."),
@@ -676,32 +675,16 @@ def run_command(
         (group,) = written["task"]
         group["env"] = {"TERM": os.environ.get("TERM", "xterm"), **group.get("env", {})}
 
+    RUN.check_keys([*written, *written["task"][0]])
     try:
         batch = with_local_files(written)
         spec = checked_batch(batch, written)
     except InvalidInput as error:
         raise without_spec_location(error, written, "run") from None
-    advice.refuse_slurm_scripts(spec.task)
     advice.warn_of_missing_mpi(spec.task)
-    advice.check_can_notify(cluster, spec.notify)
-    own_variables.read(passed_names(given))
 
-    commit: dict[str, str] = {}
-    if archives_in(batch):
-        from ....features.job_client.shell.workdirs import commit_labels, with_sent_workdirs
-
-        batch = with_sent_workdirs(cluster, spec.role, batch)
-        commit = commit_labels(written)
+    data, labels = admit(cluster, RUN, batch, spec, passed=passed_names(given))
     has_own_mem = "mem" in batch["task"][0]
-    batch = advice.with_memory_share(cluster, spec, batch)
-    default_mem_mib = 0 if has_own_mem else batch["task"][0].get("mem", 0)
-
-    # One task cannot differ from another, so it starts from the host's cache without a question to the registry.
-    if any(group.has_image() and (group.instances > 1 or group.retries) for group in spec.task):
-        from ....features.job_client.shell.image_pins import ImagePins
-
-        batch = ImagePins(cluster, spec.role).pin_groups(batch, spec.task)
-
-    batch, labels = own_variables.store(cluster, batch, passed_names(given))
-    spec = batch_spec(batch)
-    raise SystemExit(run_in_foreground(spec, cluster, failover_timeout_s, is_typed, labels | commit, default_mem_mib))
+    default_mem_mib = 0 if has_own_mem else data["task"][0].get("mem", 0)
+    spec = batch_spec(data)
+    raise SystemExit(run_in_foreground(spec, cluster, failover_timeout_s, is_typed, labels, default_mem_mib))

@@ -20,7 +20,7 @@ from ..output import print_applied, print_object
 from .task_options import (
     FROM_INPUT,
     ITEMS,
-    TaskOptions,
+    GivenOptions,
     changed_fields,
     command_lines,
     is_spec,
@@ -31,12 +31,12 @@ from .task_options import (
 )
 
 
-def _draft_of_options(given: TaskOptions, words: list[str]) -> Draft:
+def _draft_of_options(given: GivenOptions, words: list[str]) -> Draft:
     written = given(words)
     return Draft(with_local_files(written), written, by_options=True)
 
 
-def _draft_of_rerun(cluster: Connection, line: Context, given: TaskOptions, word: str) -> Draft:
+def _draft_of_rerun(cluster: Connection, line: Context, given: GivenOptions, word: str) -> Draft:
     from ....features.job_client.shell.reruns import draft_of_rerun
     from ....features.jobs.shell.names import find_job
 
@@ -46,7 +46,7 @@ def _draft_of_rerun(cluster: Connection, line: Context, given: TaskOptions, word
     return draft_of_rerun(cluster, job, indexes, changes, passed_names(given))
 
 
-def _draft_of_file(cluster: Connection, line: Context, given: TaskOptions, name: str) -> Draft:
+def _draft_of_file(cluster: Connection, line: Context, given: GivenOptions, name: str) -> Draft:
     """Read a job file. Standard input may hold a list of commands instead."""
     raw = b""
     if name == FROM_INPUT:
@@ -105,7 +105,7 @@ def submit(
     ] = "",
     nice: Annotated[int | None, Option(metavar="N", help="Among your jobs, the lower value starts first.")] = None,
     as_json: AsJson = False,
-    given: TaskOptions,
+    given: GivenOptions,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Start a batch and return; in a pipe, print only the job's number.

@@ -88,7 +88,7 @@ CHANGEABLE = {_SINGULARS.get(key, key): key for key in CHANGEABLE_KEYS}
 """Option that can be changed when a batch is resubmitted -> its task field."""
 
 
-TaskOptions = partial[dict[str, Any]]
+GivenOptions = partial[dict[str, Any]]
 """`batch_from_options` bound to the user's options. Call it with the command's words to get the batch."""
 
 
@@ -108,7 +108,7 @@ def with_task_options(command: Callable[..., None]) -> Callable[..., None]:
     return set_parameters(call, parameters)
 
 
-def refuse_task_options(line: Context, given: TaskOptions) -> None:
+def refuse_task_options(line: Context, given: GivenOptions) -> None:
     """Raise BadParameter if any option of `batch_from_options` was given with a file, except --role and --parent."""
     for name in _typed(line, given):
         if name not in ("role", "parent"):
@@ -117,7 +117,7 @@ def refuse_task_options(line: Context, given: TaskOptions) -> None:
             )
 
 
-def changed_fields(line: Context, given: TaskOptions) -> dict[str, Any]:
+def changed_fields(line: Context, given: GivenOptions) -> dict[str, Any]:
     """Return the task fields that the given options change in a resubmitted batch. Raises BadParameter for an option
     that would change the work itself."""
     typed = [name for name in _typed(line, given) if name != "indexes"]
@@ -132,7 +132,7 @@ def changed_fields(line: Context, given: TaskOptions) -> dict[str, Any]:
     return {CHANGEABLE[name]: group[CHANGEABLE[name]] for name in typed}
 
 
-def passed_names(given: TaskOptions) -> list[str]:
+def passed_names(given: GivenOptions) -> list[str]:
     """Return the names of the user's variables that the options pass on."""
     names = [text for text in given.keywords["env"] or () if "=" not in text]
     if given.keywords["env_all"]:
@@ -142,7 +142,7 @@ def passed_names(given: TaskOptions) -> list[str]:
     return names
 
 
-def _typed(line: Context, given: TaskOptions) -> list[str]:
+def _typed(line: Context, given: GivenOptions) -> list[str]:
     """The options that were given, except --notify and those that pass on variables: they suit any batch."""
     passing = {"env_all", "notify"}
     if all(text and "=" not in text for text in given.keywords["env"] or ()):
@@ -390,6 +390,14 @@ def batch_from_options(
         ),
     ] = None,
     no_reuse: Annotated[bool, Option("--no-reuse", help="Give even short tasks a new container each.")] = False,
+    key: Annotated[
+        list[str] | None,
+        Option(
+            metavar="KEY=VALUE",
+            help="A key of a job file's task that has no option, such as umask=027 or secret_env.TOKEN=hub; may be "
+            "repeated.",
+        ),
+    ] = None,
 ) -> dict[str, Any]:
     """Build a batch with one group, in the format of a spec file."""
     from ....protocol.validation.limit_text import limit_pairs
@@ -426,25 +434,15 @@ def batch_from_options(
         "name": group_name(name, program),
         "cpus": cpus,
         "disk": disk,
-        **({"custom_resources": limit_pairs(resource, "--resource")} if resource else {}),
         "limits": limit_pairs(limit, "--limit"),
         "rlimits": limit_pairs(rlimit, "--rlimit"),
         "output": output_limit,
         "ports": ports,
         "env": dict(_variable(text) for text in env or [] if "=" in text or not text),
-        **({"secrets": secret} if secret else {}),
-        **({"credential": True} if credential else {}),
-        **({"user": user} if user else {}),
         "uris": uri or [],
-        **({"packages": package} if package else {}),
         "cwd": cwd,
-        **({"terminal": True} if terminal else {}),
-        **({"gang": True} if gang else {}),
-        **({"revocable": revocable or "cpus"} if revocable or revocable_cpus else {}),
         "stdout": stdout,
         "stderr": stderr,
-        **({"output_files": output_file} if output_file else {}),
-        **({} if array is None else {"array": _ranges(array)}),
         "instances": instances,
         "max_running": max_running,
         "retries": retries,
@@ -456,11 +454,6 @@ def batch_from_options(
         "warn_signal": warn_signal,
         "requeues": requeues,
         "exclusive": exclusive,
-        **({"health_check": {"shell": health_cmd}} if health_cmd else {}),
-        **({"container": container} if container else {}),
-        **({} if items is None else {"each": items}),
-        **({"indexes": indexes.split(",")} if indexes else {}),
-        **({"shell": command[0]} if shell else {"command": command}),
     }
     optional = {
         "placement": placement,
@@ -497,11 +490,33 @@ def batch_from_options(
         group["shell"] = command[0]
     else:
         group["command"] = command
+    if key:
+        _add_keys(group, key)
 
     batch: dict[str, Any] = {"name": name or program, "role": role, "task": [group]}
     return batch | _without_empty(
         {"priority": priority, "preemptible": preemptible, "parent": parent, "notify": notify}
     )
+
+
+def _add_keys(group: dict[str, Any], texts: list[str]) -> None:
+    """Add the keys of `--key`. A value is TOML, or else a text, which so needs no second pair of quotes."""
+    import tomllib
+
+    for text in texts:
+        path, equals, written = text.partition("=")
+        if not equals:
+            raise BadParameter(f"--key {text}: write KEY=VALUE")
+        try:
+            value = tomllib.loads(f"value = {written}")["value"]
+        except tomllib.TOMLDecodeError:
+            value = written
+
+        outer, _, name = path.strip().rpartition(".")
+        table = group.setdefault(outer, {}) if outer else group
+        if not isinstance(table, dict) or name in table:
+            raise BadParameter(f"--key {path}: is set twice, or has an option of its own; use that, see --help")
+        table[name] = value
 
 
 def _gpu_keys(text: str) -> dict[str, Any]:

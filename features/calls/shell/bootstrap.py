@@ -85,4 +85,4 @@ def _virtual_environment(python: str) -> Path | None:
 def missing_module_hint() -> str:
     """Return the note for a ModuleNotFoundError in a worker."""
     place = f"{sys.executable} on {os.uname().nodename}"
-    return f"{place} lacks this module; name its package in packages=[...], or choose another python= or image="
+    return f"{place} lacks this module; name its package in packages=[...], or choose another python= or image"

@@ -27,11 +27,11 @@ from ....protocol.ids import TaskId
 from ....protocol.messages.values import Task
 from ....protocol.resources.text import size_text
 from ....runtime.session import run_executor
+from ...job_client.shell.requirements import PYLOCK, names_file, unpack_requirements
 from ..environment import BUILDING, BUILDING_TEXT, REQUIREMENTS_FILE, Environment
-from .caches import DESCRIPTION_FILE, PACKAGE, PYLOCK, VERSION, activate, directory_of, hold
-from .environments import describe_environment, names_file
+from .caches import DESCRIPTION_FILE, PACKAGE, VERSION, activate, directory_of, hold
+from .environments import describe_environment
 from .eviction import UV_CACHE, evict_environments, locked, measure_files
-from .requirements import unpack_requirements
 
 REPORT_S = 5.0
 POLL_S = 0.1

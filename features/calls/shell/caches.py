@@ -11,7 +11,6 @@ from pathlib import Path
 
 PACKAGE = Path(__file__).parents[3]
 VERSION = f"{sys.version_info[0]}.{sys.version_info[1]}"
-PYLOCK = "# pylock.toml\n"
 DESCRIPTION_FILE = "mesos-actor.json"
 """Marks an environment as complete. Whoever uses the environment has a shared lock on it."""
 

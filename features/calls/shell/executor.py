@@ -13,24 +13,22 @@ import sys
 import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, ParamSpec, TypeVar, Unpack
 
 import msgspec
 
-from ....actors.constraints import Constraint, parse_constraint
 from ....actors.framework_parts.absence import leaving_text
 from ....protocol import environment
-from ....protocol.durations import FAILOVER_TIMEOUT_S
+from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.ids import ExecutorId
 from ....protocol.messages.values import ExecutorInfo
 from ....protocol.resources.bundle import Resources
-from ....protocol.validation.secrets import secrets_error
 from ....runtime.config_values import name_of
 from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
@@ -38,9 +36,13 @@ from ....runtime.logs import Log, ProgramLog
 from ....runtime.session import run
 from ....transport.lane import LaneDialer
 from ....transport.routing.routes import Routes, relay_pass
+from ...job_client.shell.programs import TIMEOUT_S, ProgramJob
 from ...jobs.shell.watchdog import Watchdog
+from ...jobs.specs.entrances import CALLS
+from ...jobs.specs.options import JobOptions, as_parsed
+from ..environment import surroundings_of
 from ..lane import MAX_FRAME_BYTES
-from .environments import Packages, describe_environment
+from .environments import describe_environment, working_directory
 from .framework import CallableFramework
 from .futures import TERMINATION_GRACE_S, CallFuture, Calls
 from .module_store import StoredModules, send_in_thread
@@ -53,6 +55,9 @@ __all__ = ["CallFuture", "ClusterExecutor", "RemoteError", "RemoteTraceback", "W
 MAX_PENDING = 10_000
 """Limit on unfinished calls, at which `submit` blocks."""
 LEAST_DEFAULT_MEM_MB = 256
+LEAST_LANE_LIMIT_MS = 60_000
+"""A call on the lane shares its task's time with the calls of the two seconds before. A shorter limit would feel it."""
+WORKER_MODULE = "mesos_actor.call_worker"
 WORKER_MEM_MB = 64
 """A worker's memory overhead: a Python interpreter with our transport and cloudpickle."""
 
@@ -66,45 +71,34 @@ class ClusterExecutor(Executor):
     Each call runs in a process of its own, which later calls reuse. See docs/python/calls.md.
 
     Example:
-        with ClusterExecutor(cpus=2, mem_mb=1024) as executor:
+        with ClusterExecutor(cpus=2, mem="1GiB", time_limit="2h") as executor:
             powers = list(executor.map(pow, range(5), range(5)))
 
     Args:
         max_workers: The most calls that run at the same time. None: as many as the cluster has room for.
-        cpus: The cores for each call; may be a fraction.
-        mem_mb: The memory for each call, in MiB. None: a call and its worker get the same share of a host's memory as
-            of the host's cpus, and the call at least 256 MiB.
-        gpus: The GPUs that each worker holds.
-        resources: Further amounts for each call, such as `{"licences": 1}`.
-        constraints: What a worker's host must meet, such as `["rack==r1"]`.
-        env: Environment variables of the workers.
-        credential: Whether calls may use the cluster themselves, with your rights.
         initializer: Called once in each process, before its first call.
         initargs: The arguments of `initializer`.
         max_tasks_per_child: The number of calls after which a process is replaced. None: it is not.
         slots: How many processes share a worker, which saves memory.
-        retries: How often a call is run again if its process is lost. The first run may have had side effects.
-        role: The role whose share the calls use.
         name: The name that `mesos-actor jobs` shows.
         max_pending: The number of unfinished calls at which `submit` blocks.
         show_output: Whether what the calls print appears in this program.
         lane: Whether calls go directly to the workers. Otherwise every call is a task, which is slower.
         lane_ports: The ports on which workers may listen for calls. None: any free port.
-        secrets: Names of the role's secrets, which calls find as files in MESOS_ACTOR_SECRETS.
-        packages: An environment to build for the workers: a list of requirements, a requirements or lock file, or
-            "same". By default workers use this interpreter if their host has it, or else the agent's.
-        python: An interpreter on the agents that has mesos-actor, with the minor version of this one.
-        image: A container image that has such an interpreter.
-        failover_timeout_s: Seconds that calls survive without contact with the cluster. After that, those that may have
-            started are lost, and the executor goes on with the others.
+        python: An interpreter, on the agents or in the image, that has mesos-actor, with the minor version of this one.
         masters: `host:port[,host:port…]` or a list. By default MESOS_ACTOR_MASTERS, or else those of the current
             context.
         key_dir: The directory of your keys. By default MESOS_ACTOR_KEY_DIR, or else that of the current context.
         insecure: Switches encryption and authentication off. The cluster must do the same.
         log: Where warnings and errors go. By default to the logger `mesos_actor` of Python's `logging`.
+        options: The keys of a batch file and of its `[[task]]`. Resources and `time_limit` are those of each call, but
+            a worker holds its `gpus`. `retries` counts lost processes, and not exceptions. `packages` also takes
+            `["same"]`. Calls survive for `failover_timeout` (11 minutes) without contact with the cluster.
 
     Raises:
-        InvalidInput: An amount, a constraint or the environment is invalid.
+        InvalidInput: An option is invalid, or the cluster refuses it.
+        Unavailable: No master has answered. Only a folder, an image, a parent's number, `time_limit` and `notify` wait
+            for one.
         ConfigError: The masters' addresses or another setting cannot be used.
         SecurityError: The keys cannot be used.
         ValueError: As for ProcessPoolExecutor, for example if `max_workers` is 0.
@@ -115,37 +109,25 @@ class ClusterExecutor(Executor):
         self,
         max_workers: int | None = None,
         *,
-        cpus: float = 1.0,
-        mem_mb: float | None = None,
-        gpus: int = 0,
-        resources: Mapping[str, float] | None = None,
-        constraints: Sequence[str] = (),
-        env: Mapping[str, str] | None = None,
-        credential: bool = False,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[Any] = (),
         max_tasks_per_child: int | None = None,
         slots: int = 1,
-        retries: int = 0,
-        role: str = "*",
         name: str = "ClusterExecutor",
         max_pending: int = MAX_PENDING,
         show_output: bool = True,
         lane: bool = True,
         lane_ports: range | None = None,
-        secrets: Sequence[str] = (),
-        packages: Packages = None,
         python: str | Path | None = None,
-        image: str = "",
-        failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         masters: Masters = None,
         key_dir: str | Path | None = None,
         insecure: bool = False,
         log: Log | None = None,
+        **options: Unpack[JobOptions],
     ) -> None:
         #: Maximum concurrent calls. Named as in ProcessPoolExecutor, because some libraries read it.
         self._max_workers = max_pending if max_workers is None else max_workers
-        bounds = (("slots", slots, 1), ("retries", retries, 0), ("max_pending", max_pending, 1))
+        bounds = (("slots", slots, 1), ("max_pending", max_pending, 1))
         for field, value, least in bounds:
             if value < least:
                 raise _WrongValue(f"{field}: {value} is too small; give at least {least}")
@@ -157,19 +139,26 @@ class ClusterExecutor(Executor):
             if max_tasks_per_child < 1:
                 raise _WrongValue("max_tasks_per_child must be >= 1")
             lane = False  # a worker counts tasks, and a lane task is one task with many calls
-        if gpus and slots > 1:
+        if options.get("gpus") and slots > 1:
             raise InvalidInput("slots: the calls of a worker would share its GPUs; leave it at 1")
-        others: dict[str, Any] = dict(resources or {})
-        if others.keys() & {"cpus", "mem", "gpus", "role"}:
-            raise InvalidInput("resources: give cpus=, mem_mb=, gpus= and role= as arguments of their own")
-        if not all(isinstance(text, str) for pair in (env or {}).items() for text in pair):
-            raise InvalidInput("env: names and values must be strings; convert them with str()")
-        conditions = _parsed_constraints(constraints)
         first_call = pickled_initializer(initializer, initargs)
-        if problem := secrets_error(secrets):
-            raise InvalidInput(f"secrets: {problem}")
         ports = _checked_ports(lane, lane_ports)
         addresses, keys = credentials(masters, key_dir, insecure, log)  # raise errors here, not in a thread
+
+        log = log or ProgramLog()
+        given = as_parsed(options)
+        packages = given.pop("packages", None)  # a worker builds its environment itself
+        cluster = Connection(masters, key_dir, insecure, TIMEOUT_S)
+        job = ProgramJob(cluster, CALLS, {"mem": LEAST_DEFAULT_MEM_MB} | given, log)
+        (task,) = job.spec.task
+        surroundings = surroundings_of(task)
+        command = describe_environment(packages, python, surroundings.image).command(WORKER_MODULE, surroundings)
+        if first_call and first_call.needs_credential:
+            command = msgspec.structs.replace(command, credential=True)
+
+        limit_ms = duration_ms(task.time_limit, "time_limit")
+        if 0 < limit_ms < LEAST_LANE_LIMIT_MS:
+            lane = False
         dialer = LaneDialer(MAX_FRAME_BYTES, routes=Routes(addresses, relay_pass(keys))) if lane else None
         settings = WorkerSettings(
             (sys.version_info[0], sys.version_info[1]),
@@ -177,7 +166,7 @@ class ClusterExecutor(Executor):
             masters=",".join(map(name_of, addresses)),
             key_dir=str(keys.directory.absolute()) if keys and keys.directory else "",
             show_output=show_output,
-            cwd=bytes(Path.cwd()),
+            cwd=working_directory(task),
             initializer=first_call.manifest if first_call else None,
             max_tasks_per_child=max_tasks_per_child,
             lane_key=dialer.key if dialer else "",
@@ -185,32 +174,25 @@ class ClusterExecutor(Executor):
         )
         worker = ExecutorInfo(
             ExecutorId("calls"),
-            msgspec.structs.replace(
-                describe_environment(packages, python, image).command("mesos_actor.call_worker"),
-                env=dict(env or {}),
-                credential=credential or bool(first_call and first_call.needs_credential),
-                secrets=tuple(secrets),
-            ),
-            Resources.of(mem=WORKER_MEM_MB, gpus=gpus),  # a container gets its devices only at its launch
+            command,
+            Resources.of(mem=WORKER_MEM_MB, gpus=task.gpus),  # a container gets its devices only at its launch
             data=msgspec.msgpack.encode(settings),
         )
         self._functions = FunctionCache()
-        log = log or ProgramLog()
         self._calls = calls = Calls(max_pending, log)
-        share = Resources.of(cpus=cpus, mem=LEAST_DEFAULT_MEM_MB if mem_mb is None else mem_mb, **others)
+        share = msgspec.structs.replace(task, gpus=0).resources("task")
         framework = CallableFramework(
-            worker, share, slots, retries, calls, self._max_workers, settings.masters, dialer, calls.channel
+            worker, share, slots, task.retries, calls, self._max_workers, settings.masters, dialer, calls.channel
         )
-        framework.constraints = framework.waits.constraints = conditions
+        framework.constraints = framework.waits.constraints = task.parsed_constraints("task")
+        framework.limit_ms = framework.waits.limit_ms = limit_ms
+        framework.grace_ms = duration_ms(task.kill_grace, "kill_grace")
         framework.initializer = first_call
         framework.waits.is_nested = environment.CONTAINER_ID in os.environ
-        framework.roles = (role,)
-        framework.failover_timeout_s = failover_timeout_s
-        framework.name = name
         framework.labels = {"mesos-actor/kind": "calls"}
         framework.extra_post_capacity = 2 * max_pending  # each call may be submitted and cancelled
-        framework.info()  # raises if the role or the timeout is invalid
-        if mem_mb is None:
+        job.configure(framework, name)
+        if "mem" not in given:
             framework.use_default_memory(LEAST_DEFAULT_MEM_MB)
         connection = Connection(settings.masters, key_dir, insecure)
         framework.modules = StoredModules(partial(send_in_thread, connection, framework))
@@ -338,15 +320,6 @@ class ClusterExecutor(Executor):
 
 class _WrongValue(InvalidInput, ValueError):
     """An argument for which the standard library's executors raise ValueError."""
-
-
-def _parsed_constraints(texts: Sequence[str]) -> list[Constraint]:
-    if isinstance(texts, str):
-        raise InvalidInput(f"constraints: give a list, such as [{texts!r}]")
-    parsed = [parse_constraint(text) for text in texts]
-    if relation := next((constraint for constraint in parsed if constraint.is_relation), None):
-        raise InvalidInput(f"constraints: {relation} is a relation, which calls do not have; remove it")
-    return parsed
 
 
 def _checked_ports(lane: bool, ports: range | None) -> range:

@@ -26,6 +26,7 @@ from ....protocol.messages.clients import Needs, QueryResult
 from ....protocol.messages.containers import FileData
 from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
+from ....protocol.messages.values.tasks import DEFAULT_KILL_GRACE_MS
 from ....protocol.ownership import EVICTORS
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, Reason, TaskState
@@ -71,6 +72,7 @@ class CallWaits:
         self._overhead = overhead
         self.share = share
         self.constraints: Sequence[Constraint] = ()
+        self.limit_ms = 0
         #: Whether the submitter is itself a task.
         self.is_nested = False
         self._masters = masters
@@ -125,7 +127,10 @@ class CallWaits:
         # A call in a worker that exists needs less. Without the spare demand, no such room would be offered.
         role = Role(self._framework.roles[0])
         with_worker = self._overhead + self.share
-        demands = (Demand(role, with_worker, count), Demand(role, self.share, ANY_NUMBER, spare=ANY_NUMBER))
+        demands = (
+            Demand(role, with_worker, count, time_limit_ms=self.limit_ms),
+            Demand(role, self.share, ANY_NUMBER, spare=ANY_NUMBER, time_limit_ms=self.limit_ms),
+        )
         self._framework.request_demand(with_constraints([(demand, self.constraints) for demand in demands]))
         self._has_demand = True
         if self._has_backlog:
@@ -255,6 +260,9 @@ class CallableFramework(Framework):
     ) -> None:
         self.share = share
         self.constraints: Sequence[Constraint] = ()
+        #: The time limit of each task; 0: the operator's default, if there is one.
+        self.limit_ms = 0
+        self.grace_ms = DEFAULT_KILL_GRACE_MS
         self.submitter = submitter
         self.retries = retries
         self.claim = submitter.claim
@@ -465,6 +473,8 @@ class CallableFramework(Framework):
         for offer in sorted(offers, key=lambda offer: not self.workers.any_on(offer.agent_id)):
             if offer.agent_id in self.refused or first_unmet(self.constraints, offer):
                 self.decline(offer, BAD_AGENT_REFUSE_S)
+            elif 0 < offer.max_time_limit_ms < self.limit_ms:
+                self.decline(offer, why="the calls' time limit is above the maximum there")
             else:
                 tasks = self._fill(offer)
                 # If calls did not fit into this message, ask for the remaining resources again at once.
@@ -502,7 +512,8 @@ class CallableFramework(Framework):
             free = rest - share
             room = room - size
             self.workers.occupy(worker, task_id)
-            tasks.append(executor_task(task_id, worker.info, share, data))
+            task = executor_task(task_id, worker.info, share, data)
+            tasks.append(msgspec.structs.replace(task, max_completion_ms=self.limit_ms, kill_grace_ms=self.grace_ms))
         return tasks
 
     def _launch(self, call: Call, worker: Worker) -> bool:
@@ -646,6 +657,7 @@ class CallableFramework(Framework):
             self._requeue(call)
         else:
             never_ran = status.state is TaskState.FAILED and not (self.anything_ran or call.begun or status.data)
+            never_ran &= status.reason is Reason.EXECUTOR_TERMINATED  # and not for its memory, or a failed pull
             image = call.worker.info.command.image if call.worker and never_ran else ""
             self.settle(call.number, (), why_lost(status) + image_hint(image))
 

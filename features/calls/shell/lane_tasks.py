@@ -47,6 +47,7 @@ class Scheduler(Protocol):
 
     waiting: OrderedDict[int, Call]
     submitter: Submitter
+    limit_ms: int
 
     def fetch(self, call: Call, worker: Worker | None, status: Status) -> None: ...
     def lose(self, call: Call, status: Status) -> None: ...
@@ -264,7 +265,8 @@ class LaneTasks:
                 self.close(lane_task)
             elif expired and lane_task.status is None:
                 self.imminent.pop(lane_task.task_id, None)
-            elif expired and self._framework.connected:  # without a master, no lane task could replace this one
+            elif expired and (self._framework.connected or self._scheduler.limit_ms):
+                # Without a master no lane task could replace this one, but a late call must not get less time.
                 self.close(lane_task)
             if lane_task.window and lane_task.quiet_ticks % POLL_TICKS == POLL_TICKS // 2:
                 self._links.send(lane_task.worker, lane_task.poll())

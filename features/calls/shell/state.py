@@ -97,9 +97,19 @@ def is_leaving(status: Status) -> bool:
     return not status.data and status.state not in (TaskState.KILLED, TaskState.ERROR)
 
 
+_LIMITS = {
+    Reason.MAX_COMPLETION_TIME_REACHED: "the call has reached its time limit; ask for more with time_limit=",
+    Reason.CONTAINER_LIMITATION_MEMORY: "the call's worker has run out of memory; ask for more with mem=",
+    Reason.CONTAINER_LIMITATION_DISK: "the call's worker has run out of disk space; ask for more with disk=",
+}
+
+
 def why_lost(status: Status) -> str:
+    """Say why a call has ended without a result. Its worker sees only a signal, and the agent knows the cause."""
     if status.reason is Reason.FRAMEWORK_REMOVED:
         return status.message
+    if status.reason in _LIMITS:
+        return f"{_LIMITS[status.reason]} (on agent {status.agent_id}: {status.message})"
     if status.data[:1] == ENDED:
         return f"on agent {status.agent_id}: {status.message}"
     why = status.message or status.reason or "nothing more is known"

@@ -19,10 +19,9 @@ from ....runtime.client import Client, new_id
 from ....runtime.client_thread import promise
 from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
+from ...job_client.shell.programs import TIMEOUT_S
 from ..results import CommandState
 
-TIMEOUT_S = 30.0
-"""How long each call waits for a leading master."""
 _STATES = {
     TaskState.STAGING: CommandState.STARTING,
     TaskState.STARTING: CommandState.STARTING,

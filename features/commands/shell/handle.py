@@ -69,7 +69,7 @@ class CommandHandle:
             handle.kill(grace_s=0)
 
         Args:
-            grace_s: The seconds from SIGTERM to SIGKILL. None: the command's `kill_grace_s`.
+            grace_s: The seconds from SIGTERM to SIGKILL. None: the command's `kill_grace`.
 
         Raises:
             InvalidInput: `grace_s` is negative or not a number.

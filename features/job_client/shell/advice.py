@@ -8,15 +8,12 @@ import re
 import shlex
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
 
 from ....protocol.environment import MPI, find_pmi_obstacle
 from ....protocol.errors import InvalidInput
 from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ....runtime.progress import tell
-from ...jobs.default_memory import MEMORY_SHARE, questions_of, with_memory
-from ...jobs.shell.time_limits import with_default_time_limits
 from ...jobs.specs.jobs import BatchSpec, TaskSpec
 from ...jobs.specs.sidecars import GroupShape
 
@@ -43,35 +40,6 @@ def obstacle(cluster: Connection, role: str, shapes: Iterable[GroupShape]) -> st
         return ""
 
     return cluster.ask(ask)
-
-
-def apply_time_limits(cluster: Connection, spec: BatchSpec, data: dict[str, Any]) -> dict[str, Any]:
-    """Return the batch with the operator's defaults. Raises InvalidInput for a limit that is too long, Unavailable."""
-    return cluster.ask(lambda client: with_default_time_limits(client, spec, data))
-
-
-def with_memory_share(cluster: Connection, spec: BatchSpec, data: dict[str, Any]) -> dict[str, Any]:
-    """Return the batch with the default memory in each group that names none. Raises Unavailable."""
-    questions = questions_of(spec, data)
-    if not questions:
-        return data
-
-    async def ask(client: Client) -> dict[str, int]:
-        answers_mib = {
-            question: question.default_mib(await client.query(MEMORY_SHARE, question.needs.match()))
-            for question in dict.fromkeys(questions.values())
-        }
-        return {name: answers_mib[question] for name, question in questions.items()}
-
-    return with_memory(data, cluster.ask(ask))
-
-
-def check_can_notify(cluster: Connection, notify: str) -> None:
-    """Raise InvalidInput if a job has addresses in `notify`, and the cluster could not tell them."""
-    if notify:
-        from ...jobs.shell.notify import require_mail_program
-
-        require_mail_program(cluster)
 
 
 def unsent_file(shape: GroupShape, by_options: bool) -> str:

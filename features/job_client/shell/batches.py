@@ -1,4 +1,4 @@
-"""Submits a batch: checks its draft, adds the cluster's defaults, and sends its folders and variables.
+"""Submits a batch: completes its draft, has it admitted, and creates the job.
 
 A short command's time is that of its imports, so what only some batches need is imported where it is used.
 """
@@ -20,10 +20,12 @@ from ...jobs.batch.records import LEFTOVERS, Leftover
 from ...jobs.batch.scheduler import Batch
 from ...jobs.hosting.submission import Submission
 from ...jobs.specs.dependencies import SAME_INDEX, parse_dependency
+from ...jobs.specs.entrances import BATCH
 from ...jobs.specs.fields import archives_in
 from ...jobs.specs.jobs import BatchSpec, batch_spec
 from ...jobs.summary import AGAIN_LABEL, kind_of
 from . import advice, jobs
+from .admission import admit, shapes_of, with_memory_of
 from .local_files import checked_batch
 
 if TYPE_CHECKING:
@@ -157,45 +159,15 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
     Unavailable."""
     spec = draft.spec or checked_batch(draft.data, draft.written)
     _check_others(cluster, spec)
-    advice.refuse_slurm_scripts(spec.task)
-
-    if passed:
-        from .own_variables import read
-
-        read(passed)
-    advice.check_can_notify(cluster, spec.notify)
-    data = advice.with_memory_share(cluster, spec, draft.data)
-    spec = _with_memory_of(data, spec)
-    data = advice.apply_time_limits(cluster, spec, data)
-
-    labels: dict[str, str] = {}
-    if archives_in(data):
-        from .workdirs import commit_labels, with_sent_workdirs
-
-        data = with_sent_workdirs(cluster, spec.role, data, dry_run=dry_run)
-        labels = commit_labels(draft.data, draft.commit)
-        spec = batch_spec(data)
+    data, labels = admit(cluster, BATCH, draft.data, spec, passed=passed, earlier_commit=draft.commit, dry_run=dry_run)
+    spec = batch_spec(data) if archives_in(data) else with_memory_of(data, spec)
 
     if dry_run:
         Submission("batch", data).message("dry-run", Batch(spec))  # refuses a batch that is too large
         lines, can_start = advice.preview(cluster, spec, draft.by_options)
         return {"kind": "batch", "name": spec.name, "change": "planned", "lines": lines, "can_start": can_start}
 
-    advice.warn(cluster, spec.name, spec.role, spec.task, draft.by_options)
-    if any(group.has_image() for group in spec.task):
-        from .image_pins import ImagePins
-
-        data = ImagePins(cluster, spec.role).pin_groups(data, spec.task)
-
-    if spec.service:
-        data = _with_pinned_workers(cluster, spec, data)
-
-    if passed:
-        from .own_variables import store
-
-        data, secret_labels = store(cluster, data, passed)
-        labels |= secret_labels
-
+    advice.warn(cluster, spec.name, spec.role, shapes_of(spec), draft.by_options)
     submitted = _submit(cluster, draft, spec, Submission("batch", data, labels))
     applied = jobs.created("batch", spec.name, submitted)
     if draft.predecessor:
@@ -203,21 +175,6 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
         applied["lines"] = [f"running {count:,} of the instances of {spec.name} again, as job {id_number(submitted)}"]
     applied["lines"][0] += f"; follow it with: mesos-actor logs -f {id_number(submitted)}"
     return applied
-
-
-def _with_memory_of(data: dict[str, Any], spec: BatchSpec) -> BatchSpec:
-    """Copy each group's memory into the checked spec. Checking a large graph again would take seconds."""
-    pairs = zip(spec.task, data["task"], strict=True)
-    return replace(spec, task=tuple(replace(group, mem=table.get("mem", group.mem)) for group, table in pairs))
-
-
-def _with_pinned_workers(cluster: Connection, spec: BatchSpec, data: dict[str, Any]) -> dict[str, Any]:
-    from ...jobs.specs.workers import worker_specs
-    from .image_pins import ImagePins
-
-    services = worker_specs(spec)
-    advice.warn(cluster, spec.name, spec.role, services)
-    return data | {"service": list(map(ImagePins(cluster, spec.role).pin, spec.service, services))}
 
 
 def _submit(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Submission) -> str:

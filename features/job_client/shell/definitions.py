@@ -16,12 +16,12 @@ from ...jobs.cron import SPEC_KEY
 from ...jobs.hosting.submission import Submission
 from ...jobs.service.copies import ServiceCopies
 from ...jobs.shell.lookup import attempts_of, label, read_log
+from ...jobs.shell.time_limits import with_default_time_limits
 from ...jobs.specs.definition import definition_text
 from ...jobs.specs.jobs import batch_spec
 from ...jobs.specs.services import service_spec
 from ...jobs.summary import CRON_LABEL, has_ended, submitted_kind
 from . import jobs
-from .advice import apply_time_limits
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
@@ -81,6 +81,6 @@ def _with_default_limits(cluster: Connection, job: JobRow, data: dict[str, Any])
     if has_ended(job) or CRON_LABEL not in job["labels"]:
         return data
     try:
-        return apply_time_limits(cluster, batch_spec(data), data)
+        return cluster.ask(lambda client: with_default_time_limits(client, batch_spec(data), data))
     except InvalidInput:  # its own limit is above a newer maximum, which `why` reports
         return data

@@ -7,7 +7,7 @@ service's file a new version.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from ...jobs.specs.services import ServiceSpec
 
 POLL_S = 0.05
+MAX_REMEMBERED = 10_000
+"""A program that names more tags than this looks them up anew."""
 SHORT_DIGEST_CHARS = len("sha256:") + 12
 
 Table = dict[str, Any]
@@ -48,9 +50,17 @@ class ImagePins:
         self._pinned: dict[str, str] = {}
         self._has_failed = False
 
-    def pin_groups(self, data: Table, groups: tuple[GroupShape, ...]) -> Table:
-        """Return a batch or cron job with pinned images. `groups` are its checked tables `task`."""
-        return data | {"task": [self.pin(table, group) for table, group in zip(data["task"], groups, strict=True)]}
+    def pin_job(self, data: Table, shapes: Sequence[GroupShape]) -> Table:
+        """Return a job's keys with pinned images. `shapes` are its checked tables; see `admission.shapes_of`."""
+        if "task" not in data:
+            return self.pin(data, shapes[0])
+
+        if len(self._pinned) > MAX_REMEMBERED:
+            self._pinned = {}
+        pinned = data | {"task": list(map(self.pin, data["task"], shapes))}
+        if "service" in data:
+            pinned["service"] = list(map(self.pin, data["service"], shapes[len(data["task"]) :]))
+        return pinned
 
     def pin(self, table: Table, shape: GroupShape) -> Table:
         """Return a task's keys, of which `shape` is the checked form, with pinned images."""
@@ -100,10 +110,11 @@ class ImagePins:
         if container.pull == "never" or not is_movable(image):
             return image
 
-        if image not in self._pinned:
+        pinned = self._pinned.get(image)
+        if pinned is None:
             digest = self._choose_digest(container, shape)
-            self._pinned[image] = f"{image}@{digest}" if digest else image
-        return self._pinned[image]
+            pinned = self._pinned[image] = f"{image}@{digest}" if digest else image
+        return pinned
 
     def _choose_digest(self, container: ContainerTable, shape: GroupShape) -> str:
         image = container.image
@@ -153,5 +164,5 @@ def _images_in(definition: object) -> Iterator[str]:
             yield from _images_in(item)
     elif isinstance(definition, dict):
         yield str(definition.get("image", ""))
-        for key in ("task", "container", "sidecar", "init"):
+        for key in ("task", "service", "container", "sidecar", "init"):
             yield from _images_in(definition.get(key))

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 import math
-import os
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, Unpack
 
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, MesosActorError
@@ -21,8 +20,9 @@ from ...jobs.shell.lookup import latest_run
 from ...jobs.shell.names import find_job, resolve
 from ...jobs.shell.report import read_report
 from ...jobs.shell.tasks import JobTarget
+from ...jobs.specs.entrances import BATCH
 from ...jobs.specs.fields import CHANGEABLE_KEYS, group_name, program_name
-from ...jobs.specs.jobs import BatchSpec
+from ...jobs.specs.options import JobOptions, as_parsed, batch_of, check_options, errors_by_option
 from .applying import apply_file, read_source
 from .batches import Conditions, Draft, start_batch, with_conditions
 from .cancelling import await_cancelled, cancel_job, live_attempts
@@ -67,50 +67,39 @@ class Jobs:
         command: str | Sequence[str | Path],
         *,
         name: str = "",
-        each: Iterable[object] | None = None,
-        cpus: float = 1,
-        mem: int | str | None = None,
-        time_limit: float | str | None = None,
-        workdir: str | Path | None = None,
-        after: Iterable[Job | int | str] = (),
         pass_env: Iterable[str] = (),
-        **keys: object,
+        **options: Unpack[JobOptions],
     ) -> Job:
         """Start a batch with one group of tasks, as `mesos-actor submit` does, and return at once.
 
         Args:
             command: The program and its arguments, or one line for `/bin/sh`.
             name: The job's name. By default it is the program's.
-            each: Run one instance for each item. The item's text replaces `{}`, or else is the last argument.
-            cpus: The cores of each task.
-            mem: The memory of each task, in MB or with a unit: `"4GiB"`. None: its cpus' share of a host.
-            time_limit: End a task after this long, in seconds or with a unit: `"2h"`.
-            workdir: Send this folder, without what git ignores, and start each task in a copy.
-            after: Jobs that must have finished first. A name or number may end in `:failed` or `:ended`.
             pass_env: The names of this program's variables that the tasks get, as a secret.
-            keys: Other keys of a batch file or its `[[task]]`, such as `instances`, `uris`, `retries` or `role`.
+            options: The keys of a batch file and of its `[[task]]`, such as `mem="4GiB"` or `time_limit="2h"`. `each`
+                takes any items, as their texts. `after` takes `Job`s, names and numbers.
 
         Raises:
             InvalidInput: A key or a value is invalid, or the cluster refuses the batch.
         """
-        is_line = isinstance(command, str)
+        keys: dict[str, Any] = dict(options)
         if "task" in keys or "shell" in keys:
             raise InvalidInput("submit takes one command, as a list or a line; for several groups, use apply")
-        program = program_name(command if isinstance(command, str) else " ".join(map(str, command)))
+        check_options(BATCH, keys)
 
-        group = {key: value for key, value in keys.items() if key not in BatchSpec.__struct_fields__}
-        group |= {"name": group_name(name, program), "shell" if is_line else "command": command}
-        group |= {"cpus": cpus, "mem": mem, "time_limit": time_limit, "workdir": workdir}
-        if each is not None:
-            group["each"] = _texts(each, "each")
-            if not group["each"]:
+        program = program_name(command if isinstance(command, str) else " ".join(map(str, command)))
+        keys |= {"name": group_name(name, program), "shell" if isinstance(command, str) else "command": command}
+        if keys.get("each") is not None:
+            keys["each"] = _texts(keys["each"], "each")
+            if not keys["each"]:
                 raise InvalidInput("each: there is no item, so there is nothing to run")
 
-        batch = {key: value for key, value in keys.items() if key not in group}
-        written = _plain(batch | {"name": name or program, "task": [_plain(group)]})
-        conditions = Conditions(after=_texts(after, "after"), parent=str(written.pop("parent", "")))
+        after = _texts(keys.pop("after", None) or (), "after")
+        written = batch_of(name or program, keys)
+        conditions = Conditions(after, parent=written.pop("parent", ""))
         draft = with_conditions(self._cluster, Draft(with_local_files(written), written), conditions)
-        return _job_of(self._cluster, start_batch(self._cluster, draft, _variable_names(pass_env)))
+        with errors_by_option():
+            return _job_of(self._cluster, start_batch(self._cluster, draft, _variable_names(pass_env)))
 
     def apply(
         self, definition: str | Path | Mapping[str, object], *, role: str = "*", wait: bool = False, force: bool = False
@@ -131,7 +120,7 @@ class Jobs:
             MesosActorError: A service has not come up, or the change of teams needs `force`.
         """
         if isinstance(definition, Mapping):
-            source = JobFile(Path("<definition>"), json.dumps(_plain(definition)).encode())
+            source = JobFile(Path("<definition>"), json.dumps(as_parsed(definition)).encode())
         else:
             source = read_source(Path(definition))
 
@@ -219,7 +208,7 @@ class Job:
         await_cancelled(self._cluster, attempts)
 
     def rerun(
-        self, indexes: str | Iterable[int | str] | None = None, *, pass_env: Iterable[str] = (), **changes: object
+        self, indexes: str | Iterable[int | str] | None = None, *, pass_env: Iterable[str] = (), **changes: Any
     ) -> Job:
         """Run the instances of a batch again that have not finished, as `mesos-actor submit --again` does.
 
@@ -236,6 +225,7 @@ class Job:
         Raises:
             InvalidInput: Nothing is left to run, a key cannot be changed, or something must be sent again.
         """
+        check_options(BATCH, changes)
         if fixed := changes.keys() - set(CHANGEABLE_KEYS):
             raise InvalidInput(
                 f"{min(fixed)} cannot be changed in a rerun; you can change: {', '.join(CHANGEABLE_KEYS)}"
@@ -244,7 +234,7 @@ class Job:
             indexes = ",".join(map(str, indexes))
 
         passed = _variable_names(pass_env)
-        draft = draft_of_rerun(self._cluster, self._read_row(), indexes, _plain(changes), passed)
+        draft = draft_of_rerun(self._cluster, self._read_row(), indexes, as_parsed(changes), passed)
         return _job_of(self._cluster, start_batch(self._cluster, draft, passed))
 
     def logs(
@@ -328,15 +318,3 @@ def _variable_names(names: Iterable[str]) -> list[str]:
     if "" in texts:  # it would stand for all variables
         raise InvalidInput("pass_env: a name is empty; leave it out")
     return texts
-
-
-def _plain(keys: Mapping[str, object]) -> dict[str, Any]:
-    """Return the keys as a parsed file has them: with lists for tuples, texts for paths, and nothing for None."""
-    plain = {}
-    for key, value in keys.items():
-        if value is not None:
-            try:
-                plain[key] = json.loads(json.dumps(value, default=os.fspath))
-            except (TypeError, ValueError):
-                raise InvalidInput(f"{key}: use only texts, paths, numbers, lists and dictionaries") from None
-    return plain

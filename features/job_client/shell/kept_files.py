@@ -15,7 +15,7 @@ from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client, new_id
 from ....runtime.progress import tell
 from ....runtime.removal_text import removal_cause
-from ...commands.runs import may_have_written
+from ...jobs.batch.attempts import may_have_written
 
 if TYPE_CHECKING:
     from ....protocol.rows.explanations import KeptFiles

@@ -42,9 +42,11 @@ def with_local_files(spec: Any, where: str = "") -> Any:
         volume_keys, renamed_files = _sent_volumes(done)
         done |= volume_keys
         items = [values_of(item, index) for index, item in enumerate(_texts(done, "each"))]
-        done |= _absolute_outputs(done, items) | _carried(_texts(done, "uris"), items)
-        if renamed_files:
-            done["files"] = [*done.get("files", []), *renamed_files]
+        carried = _carried(_texts(done, "uris"), items)
+        files = [*carried.get("files", []), *renamed_files]
+        if files and isinstance(done.get("files", []), list):
+            carried["files"] = [*done.get("files", []), *files]
+        done |= _absolute_outputs(done, items) | carried
         if packages := _texts(done, "packages"):
             done |= _carried_packages(packages, done.get("files", []))
     except InvalidInput as error:
@@ -158,8 +160,7 @@ def _carried(uris: list[str], items: list[dict[str, str]]) -> dict[str, Any]:
 
 def _carried_packages(packages: list[str], files: list[Any]) -> dict[str, Any]:
     """Return the keys that hold `packages` as one file, if they name local files."""
-    from ...calls.shell.caches import PYLOCK
-    from ...calls.shell.environments import names_file, requirements_of
+    from .requirements import PYLOCK, names_file, requirements_of
 
     sent = [file.get("name") for file in files if isinstance(file, dict)]
     if "same" in packages or not any(

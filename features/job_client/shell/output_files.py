@@ -30,7 +30,7 @@ from ....protocol.task_state import TERMINAL, TaskState
 from ....runtime.agent_client import ResultLost, SandboxClient
 from ....runtime.client import Client, new_id
 from ....runtime.progress import tell
-from ...commands.runs import may_have_written
+from ...jobs.batch.attempts import may_have_written
 from ...jobs.batch.order import PART_FINISHED
 from ...jobs.batch.output_names import (
     DISCARD,

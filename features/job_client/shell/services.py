@@ -12,9 +12,11 @@ from ....protocol.errors import InvalidInput, Unavailable
 from ....runtime.connection import Connection
 from ....runtime.progress import tell
 from ...jobs.hosting.submission import Submission
-from ...jobs.shell.names import job_id, the_only
+from ...jobs.shell.names import the_only
+from ...jobs.specs.entrances import SERVICE
 from ...jobs.specs.services import ServiceSpec, service_spec
 from . import advice, jobs
+from .admission import admit
 from .image_pins import ImagePins
 from .rollouts import (
     WantedVersion,
@@ -24,7 +26,6 @@ from .rollouts import (
     wait_until_updated,
 )
 from .service_file import Definition, located, read_services
-from .workdirs import with_sent_workdirs
 
 if TYPE_CHECKING:
     from ....protocol.rows import JsonObject
@@ -36,20 +37,14 @@ def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: boo
     """Create or change each service of a file, and yield what was done before any wait for that service."""
     if wait and dry_run:
         raise InvalidInput("--wait: a dry run starts nothing to wait for; leave out one of them")
-    services = [_with_role(cluster, _with_parent_id(cluster, service), role) for service in read_services(source)]
+    services = [_with_role(cluster, service, role) for service in read_services(source)]
     for service in services:
         if not _running(cluster, service.spec):
             with located(source, service.number):
                 service.spec.check_names()
-        advice.check_can_notify(cluster, service.spec.notify)
 
-    # All folders are read now, so that one that is too large stops the file before any service has changed.
-    services = [
-        service._replace(data=with_sent_workdirs(cluster, service.spec.role, service.data, dry_run=dry_run))
-        for service in services
-    ]
-    # The same holds for a tag that its registry denies.
-    services = [service._replace(data=_with_pinned_images(cluster, service.spec, service.data)) for service in services]
+    # All are admitted first, so that a folder that is too large or a denied tag stops the file before any change.
+    services = [_admit(cluster, service, dry_run) for service in services]
 
     awaited: dict[str, WantedVersion] = {}
     for data, spec, _ in services:
@@ -80,14 +75,16 @@ def _default_memory_lines(spec: ServiceSpec, data: dict[str, Any]) -> list[str]:
     return [f"each copy gets {spec.mem} MiB of memory, the default of services; to change that, set mem"]
 
 
-def _with_pinned_images(cluster: Connection, spec: ServiceSpec, data: dict[str, Any]) -> dict[str, Any]:
+def _admit(cluster: Connection, service: Definition, dry_run: bool) -> Definition:
+    spec = service.spec
+
     def read_current() -> object:
         return [shown.get("spec") for shown in jobs.describe(cluster, _running(cluster, spec))]
 
     pins = ImagePins(cluster, spec.role, read_current)
-    pinned = pins.pin(data, spec)
+    admitted = admit(cluster, SERVICE, service.data, spec, pins=pins, dry_run=dry_run)
     pins.warn_of_missing_volumes(spec)
-    return pinned
+    return service._replace(data=admitted.data)
 
 
 def _with_role(cluster: Connection, service: Definition, role: str) -> Definition:
@@ -96,12 +93,6 @@ def _with_role(cluster: Connection, service: Definition, role: str) -> Definitio
     is_role_chosen = "role" in service.data or role != "*" or data["role"] != service.spec.role
     jobs.check_namesakes(cluster, "service", service.spec.name, data["role"], is_role_chosen=is_role_chosen)
     return service._replace(data=data, spec=service_spec(data))
-
-
-def _with_parent_id(cluster: Connection, service: Definition) -> Definition:
-    if not service.spec.parent.isdecimal():
-        return service
-    return service._replace(data=service.data | {"parent": job_id(cluster, service.spec.parent)})
 
 
 def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:

@@ -40,6 +40,16 @@ MAX_LOSSES = 50
 """Limit on consecutive losses of one instance; more fail the batch. Retrying does not fix such a problem, and a batch
 that never ends would hide it."""
 
+_NEVER_RAN = frozenset(
+    {
+        Reason.CONTAINER_LAUNCH_FAILED,
+        Reason.FETCH_FAILED,
+        Reason.NO_FREE_PROCESSORS,
+        Reason.STORAGE_FULL,
+        Reason.TASK_KILLED_DURING_LAUNCH,
+    }
+)
+
 
 class AttemptEnd(enum.StrEnum):
     """How an attempt ended. Among the ranks of a gang, an earlier member explains the later ones."""
@@ -195,3 +205,8 @@ def failure_text(name: str, record: InstanceRecord, why: str) -> str:
     if why.startswith("failed: "):  # the outcome begins with that word
         return name + why.removeprefix("failed")
     return f"{name} {why}"
+
+
+def may_have_written(state: str, reason: str) -> bool:
+    """Whether a task that is in this state for this reason has run and ended, so that it may have output."""
+    return state in (TaskState.FINISHED, TaskState.FAILED, TaskState.KILLED) and reason not in _NEVER_RAN

@@ -24,7 +24,6 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, Role, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
 from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
-from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
 from ....protocol.priorities import NICE_LABEL
@@ -75,8 +74,6 @@ class Engine(Framework):
         self.preemptible = spec.preemptible
         self.takes_revocable = any(group.revocable for group in spec.task)
         self.labels = {"mesos-actor/kind": "batch", **spec.labels()}
-        if spec.parent:
-            self.labels = {**self.labels, PARENT_LABEL: spec.parent}
 
         #: The queues in the last declared demand, and how often instances had joined a queue by then. None: the
         #: demand must be sent, whatever it is.

@@ -215,7 +215,7 @@ def _cron_progress(cron: Cron, now_us: int) -> Progress:
         running=len(cron.active()),
         done=done,
         failed=len(ended) - done,
-        schedule=_cut(f"{cron.spec.schedule} {cron.spec.time_zone}"),
+        schedule=_cut(f"{cron.spec.timing.schedule} {cron.spec.timing.time_zone}"),
         next_run_us=next_s * 1_000_000,
         paused=HELD_BY_RESTORE if cron.restore.is_held else "",
         faults=tuple(faults),

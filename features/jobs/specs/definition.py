@@ -21,8 +21,11 @@ MAX_ITEMS = 50
 def definition_text(kind: str, spec: Any, *, is_whole: bool = False) -> str:
     """Return the spec of a `batch`, a `service` or a `cron` job as TOML, without defaults. Comments say what it lacks.
     With `is_whole` no list is cut, so that `apply` takes the text. Raises InvalidInput."""
-    parsed = {"batch": batch_spec, "service": service_spec, "cron": cron_spec}[kind](spec)
-    written = _written(parsed)
+    if kind == "cron":
+        cron = cron_spec(spec)
+        written = _written(cron.batch_keys) | _written(cron.timing)
+    else:
+        written = _written(service_spec(spec) if kind == "service" else batch_spec(spec))
     written.pop("output_marker", None)  # `submit` has set it
     if "scale" in written or "every_host" in written:  # the service has set it, and `apply` would refuse it
         written.pop("instances", None)
@@ -46,10 +49,8 @@ def secrets_of(kind: str, spec: Any) -> set[str]:
     """Return the secrets that a job of this kind and spec names. Raises InvalidInput."""
     if kind == "service":
         return set(service_spec(spec).secret_names())
-    if kind == "cron":
-        spec = cron_spec(spec).batch({})
 
-    batch = batch_spec(spec)
+    batch = cron_spec(spec).batch if kind == "cron" else batch_spec(spec)
     return {name for shape in (*batch.task, *worker_specs(batch)) for name in shape.secret_names()}
 
 

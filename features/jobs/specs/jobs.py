@@ -20,6 +20,7 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import id_error
 from ....protocol.messages.bounds import MAX_GANG_TASKS
 from ....protocol.messages.clients import Needs, TimeRequest
+from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
 from ....protocol.priorities import MAX_NICE
 from ....protocol.resources.text import shown
@@ -502,11 +503,14 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         self.order()  # raises for a cycle
 
     def labels(self) -> dict[str, str]:
-        """What the master must know of the spec: whom to notify, and which workdirs to keep."""
+        """What the master must know of the spec: its parent, whom to notify, and which workdirs to keep."""
         workdirs = [workdir for group in self.task for workdir in group.workdirs()]
         workdirs += [workdir for workers in self.service for workdir in archives_in(workers)]
         workdirs += [file.stored for group in self.task for file in group.item_files.values()]
-        return workdir_labels(workdirs) | notify_labels(self.notify)
+        labels = workdir_labels(workdirs) | notify_labels(self.notify)
+        if self.parent:
+            labels[PARENT_LABEL] = self.parent
+        return labels
 
     def mounted_volumes(self) -> list[str]:
         """The ids of the persistent volumes that its groups mount."""

@@ -16,6 +16,7 @@ from ....protocol.resources.text import shown
 from ....protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
 from ....protocol.validation.mounts import mounts_error
 from .conversion import convert
+from .entrances import SERVICE
 from .fields import (
     MAX_COPIES,
     Duration,
@@ -298,6 +299,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 def service_spec(data: Any) -> ServiceSpec:
     """Build and validate a service spec from parsed TOML or JSON. Raises InvalidInput."""
+    if isinstance(data, dict) and "task" not in data:
+        SERVICE.check_keys(data)
     spec = convert(data, ServiceSpec)
     if spec.scale is not None:
         spec = spec.with_instances(data.get("instances", 0))

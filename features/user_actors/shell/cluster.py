@@ -11,31 +11,35 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Unpack
 from weakref import WeakValueDictionary
 
 from ....actors.callbacks import StopRequest
 from ....protocol import environment
-from ....protocol.durations import FAILOVER_TIMEOUT_S
-from ....protocol.errors import InvalidInput, LocalError
+from ....protocol.errors import LocalError
 from ....runtime.config_values import name_of
 from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
 from ....runtime.logs import Log
 from ....runtime.session import client_session
 from ....transport.routing.routes import Routes, relay_pass
+from ...calls.environment import Environment, surroundings_of
 from ...calls.lane import digest_of
-from ...calls.shell.environments import Packages, describe_environment
+from ...calls.shell.environments import describe_environment, working_directory
 from ...calls.shell.handles import UNFINISHED, ClusterHandle
 from ...calls.shell.module_store import RENEW_S, store_modules
 from ...calls.shell.modules import OwnModules
 from ...calls.shell.output import ActorOutput
+from ...job_client.shell.programs import ProgramJob
 from ...jobs.shell.watchdog import Watchdog
+from ...jobs.specs.entrances import ACTORS
+from ...jobs.specs.jobs import TaskSpec
+from ...jobs.specs.options import JobOptions, as_parsed
 from ..api import Actor, Answer, Handler, Ref, checked_name
 from ..client import Client, ClientActor, ClientCallbacks
-from ..cluster import Packed
+from ..cluster import DEFAULTS, Packed
 from ..frames import Outcome, Stop
-from ..supervisor import ActorSupervisor, NamespaceSpec
+from ..supervisor import NamespaceSpec
 from .links import WorkerLinks
 from .threaded import ThreadedCluster
 
@@ -52,22 +56,20 @@ class Cluster(ThreadedCluster):
         masters: `host:port[,host:port…]` or a list. By default MESOS_ACTOR_MASTERS, or else those of the current
             context.
         namespace: Actors' names are unique within it. Each principal has namespaces of its own.
-        role: The role of the namespace's resources. The first program to use a namespace chooses it.
         show_output: Whether what its actors and their children print appears in this program.
         timeout_s: Seconds that `spawn`, `lookup` and `stop` wait for the supervisor.
-        packages: An environment to build for the workers: a list of requirements, a requirements or lock file, or
-            "same". By default workers use this interpreter if their host has it, or else the agent's.
-        python: An interpreter on the agents that has mesos-actor, with the minor version of this one.
-        image: A container image that has such an interpreter.
-        failover_timeout_s: Seconds that calls, and actors that are not detached, survive without contact with the
-            cluster.
+        python: An interpreter, on the agents or in the image, that has mesos-actor, with the minor version of this one.
         key_dir: The directory of your keys. By default MESOS_ACTOR_KEY_DIR, or else that of the current context.
         insecure: Switches encryption and authentication off. The cluster must do the same.
         log: Where warnings and errors go. By default to the logger `mesos_actor` of Python's `logging`.
+        options: Keys of a batch file, and defaults for the options of `spawn`. The first program to use a namespace
+            chooses its `role`. Calls, and actors that are not detached, survive for `failover_timeout` (11 minutes)
+            without contact with the cluster. `packages` also takes `["same"]`.
 
     Raises:
-        InvalidInput: The namespace, the timeout or the environment is invalid.
-        ConfigError: The role or the masters' addresses cannot be used.
+        InvalidInput: The namespace or an option is invalid.
+        Unavailable: No master has answered. Only a folder and an image wait for one.
+        ConfigError: The masters' addresses cannot be used.
         SecurityError: The keys cannot be used.
     """
 
@@ -76,32 +78,33 @@ class Cluster(ThreadedCluster):
         masters: Masters = None,
         *,
         namespace: str = "default",
-        role: str = "*",
         show_output: bool = True,
         timeout_s: float = 30.0,
-        packages: Packages = None,
         python: str | Path | None = None,
-        image: str = "",
-        failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         key_dir: str | Path | None = None,
         insecure: bool = False,
         log: Log | None = None,
+        **options: Unpack[JobOptions],
     ) -> None:
+        self._options: dict[str, Any] = DEFAULTS | as_parsed(options)
+        role = self._options.get("role", "*")
         self._namespace = NamespaceSpec(checked_name("namespace", namespace), role)
-        ActorSupervisor(self._namespace).info()  # raises if the role is invalid
-        if not 0 <= failover_timeout_s <= 10 * 365 * 86_400:
-            raise InvalidInput(f"failover_timeout_s: {failover_timeout_s!r} is not a time from 0 to ten years")
-        self._failover_timeout_s = failover_timeout_s
-        self._environment = describe_environment(packages, python, image)
         super().__init__(timeout_s, log, role)
         self._masters, self._keys = credentials(masters, key_dir, insecure, self._log)
         named = ",".join(map(name_of, self._masters))
-        self._watchdog = Watchdog(Connection(named, key_dir, insecure), self._log)
         self._connection = Connection(named, key_dir, insecure, timeout_s)
+
+        self._python = python
+        self._packages = self._options.pop("packages", None)  # a worker builds its environment itself
+        self._admit_job()
+        self._environment = describe_environment(self._packages, python, surroundings_of(self._job.spec.task[0]).image)
+        self._failover_timeout_s = self._job.failover_timeout_s
+
+        self._watchdog = Watchdog(Connection(named, key_dir, insecure), self._log)
         self._modules = OwnModules()
         self._sent = _SentModules("", "", 0.0)
         self._links = WorkerLinks(self._on_frame, self._warn, Routes(self._masters, relay_pass(self._keys)))
-        self._callbacks = ClientCallbacks(self.identity, self._links, failover_timeout_s)
+        self._callbacks = ClientCallbacks(self.identity, self._links, self._failover_timeout_s)
         self._client = self._callbacks.client
         self._client.on_output = ActorOutput() if show_output else None
         directory = str(Path(key_dir).expanduser().absolute()) if key_dir else None
@@ -137,19 +140,36 @@ class Cluster(ThreadedCluster):
     def _end_thread(self) -> None:
         self._callbacks.post(StopRequest())
 
-    def _pack(self, kind: type[Actor]) -> Packed:
+    def _admit_job(self) -> None:
+        self._job = ProgramJob(self._connection, ACTORS, self._options, self._log)
+        self._admitted_s = time.time()
+
+    def _admit(self, keys: dict[str, Any]) -> tuple[TaskSpec, Environment]:
+        self._check_open()
+        if self._job.spec.task[0].workdirs() and abs(time.time() - self._admitted_s) > RENEW_S:
+            self._admit_job()  # the masters drop a folder that no actor uses
+
+        packages = keys.pop("packages", self._packages)
+        task = self._job.admit_task(keys)
+        image = task.to_command().image
+        if packages == self._packages and image == self._environment.image:
+            return task, self._environment
+        return task, describe_environment(packages, self._python, image)
+
+    def _pack(self, kind: type[Actor], task: TaskSpec) -> Packed:
         from .packing import pack  # a program that only calls actors needs no pickler
 
         self._check_open()
         archive, name = self._modules.archive()
-        code = pack(kind, archive)
+        cwd = working_directory(task)
+        code = pack(kind, archive, cwd)
 
         sent = self._sent
         now_s = time.time()  # unlike the monotonic clock, this counts a laptop's sleep
         if name != sent.name or abs(now_s - sent.at_s) > RENEW_S:
             workdir = store_modules(self._connection, self._role, archive) if name else ""
             sent = self._sent = _SentModules(name, workdir, now_s)
-        return Packed(code, digest_of(name.encode() + bytes(Path.cwd()))[:32], sent.workdir)
+        return Packed(code, digest_of(name.encode() + cwd)[:32], sent.workdir)
 
 
 @dataclass(frozen=True)

@@ -66,7 +66,7 @@ class InProcessCluster(ThreadedCluster):
     def _end_thread(self) -> None:
         self._node.end(None)
 
-    def _pack(self, kind: type[Actor]) -> Packed:
+    def _pack(self, kind: type[Actor], task: object) -> Packed:
         return Packed(self._classes.code_of(kind))
 
 

@@ -56,10 +56,10 @@ class _Pickler(CallPickler):
         return module in self._by_value or module not in sys.modules
 
 
-def pack(kind: type[Actor], archive: bytes) -> bytes:
+def pack(kind: type[Actor], archive: bytes, cwd: bytes) -> bytes:
     """Return an encoded `Code`, for workers that have the modules in the zip file `archive`. Raises InvalidInput."""
     files = zipfile.ZipFile(io.BytesIO(archive)).namelist() if archive else []
-    return _code(kind, files, b"", bytes(Path.cwd()))
+    return _code(kind, files, b"", cwd)
 
 
 def pack_child(kind: type[Actor], parent: bytes, modules: Path | None) -> bytes:

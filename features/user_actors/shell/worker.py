@@ -97,7 +97,7 @@ class WorkerPlatform(ThreadPlatform):
         if (cwd := msgspec.msgpack.decode(code, type=Code).cwd) != self._cwd:
             self._cwd = cwd
             try:
-                os.chdir(os.fsdecode(cwd))
+                os.chdir(self._sandbox / os.fsdecode(cwd))
             except OSError as error:
                 sys.stderr.write(f"{NO_CWD}, such as {self._executor.agent_host}: {error}\n")
         return load(code, self._sandbox)

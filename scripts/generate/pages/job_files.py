@@ -13,7 +13,8 @@ from typing import Any, NamedTuple, get_args, get_origin
 import msgspec
 
 from mesos_actor.features.jobs.specs.conversion import noun, table_in
-from mesos_actor.features.jobs.specs.cron import MAX_HISTORY, OVERLAP_POLICIES, CronSpec
+from mesos_actor.features.jobs.specs.cron import MAX_HISTORY, OVERLAP_POLICIES, CronTiming
+from mesos_actor.features.jobs.specs.entrances import CRON
 from mesos_actor.features.jobs.specs.fields import MAX_COPIES, MAX_INSTANCES
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.scale import ScaleTable
@@ -30,7 +31,7 @@ Struct = type[msgspec.Struct]
 TABLES: dict[Struct, str] = {
     BatchSpec: "batch",
     ServiceSpec: "service",
-    CronSpec: "cron",
+    CronTiming: "cron",
     TaskSpec: "task",
     SidecarSpec: "sidecar",
     InitSpec: "init",
@@ -248,7 +249,7 @@ ports = 1
 
 [health_check]
 http = "/"''',
-    CronSpec: """name = "report"
+    CronTiming: """name = "report"
 schedule = "30 2 * * MON-FRI"
 time_zone = "Europe/Berlin"
 
@@ -312,16 +313,10 @@ def keys_of(kind: Struct) -> list[Key]:
     keys = []
     for field in (fields[name] for name in texts if name in fields and name not in left_out):
         default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
-        # A cron job keeps its tasks as they were written, and checks them as a batch's.
-        keys.append(
-            Key(
-                kind,
-                field.name,
-                tuple[TaskSpec, ...] if field.name == "task" else field.type,
-                default,
-                texts[field.name],
-            )
-        )
+        keys.append(Key(kind, field.name, field.type, default, texts[field.name]))
+    if kind is CronTiming:
+        refused = " ".join(CRON.refusals).split()
+        keys += [key._replace(of=kind) for key in keys_of(BatchSpec) if key.name not in refused]
     return keys
 
 
@@ -366,8 +361,10 @@ def page() -> str:
     lines += _keys(ScaleTable)
     lines += ["### update", "", *_keys(UpdateSpec), "### volume", "", *_keys(VolumeTable)]
     lines += [
-        *job("Cron jobs", CronSpec, "A cron job runs a batch on a schedule: `mesos-actor apply FILE`."),
-        *_keys(CronSpec),
+        *job("Cron jobs", CronTiming, "A cron job runs a batch on a schedule: `mesos-actor apply FILE`."),
+        "A cron job has these keys, and [those of a batch](#batches) with [exceptions](entrances.md#for-a-cron-job).",
+        "",
+        *_keys(CronTiming, BatchSpec),
     ]
     lines += [
         "## Keys of every task",

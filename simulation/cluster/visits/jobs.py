@@ -127,7 +127,7 @@ async def try_file(terminal: Terminal, file: dict[str, Any]) -> None:
     """Check a file as `apply` does before it sends anything. A mistake may only raise InvalidInput."""
     try:
         if "schedule" in file:
-            await _try_batch(terminal, cron_spec(file).batch({}))
+            await _try_batch(terminal, cron_spec(file).batch_keys)
         elif "task" in file:
             await _try_batch(terminal, file)
         else:

@@ -186,7 +186,7 @@ def test_usual_mistakes_get_their_remedy(tmp_path: Path, text: str) -> None:
         (
             "cron apply",
             'schedule = "@daily"\n' + RUNS + 'stdout = "x"',
-            "12: task 'sum': stdout: a cron job saves no files",
+            "12: task 'sum': stdout: not for a cron job: it saves no files",
         ),
     ],
 )

@@ -18,7 +18,7 @@ from mesos_actor.apps.cli.submission.task_options import (
     item_lines,
     split_items,
 )
-from mesos_actor.features.job_client.shell import advice, jobs
+from mesos_actor.features.job_client.shell import admission, advice, jobs
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput
@@ -132,8 +132,7 @@ def test_standard_input_has_commands_or_a_spec(
     started: list[Any] = []
     monkeypatch.setattr("sys.stdin", SimpleNamespace(buffer=io.BytesIO(text)))
     monkeypatch.setattr(advice, "obstacle", lambda *_: "")
-    monkeypatch.setattr(advice, "with_memory_share", lambda _cluster, _spec, data: data)
-    monkeypatch.setattr(advice, "apply_time_limits", lambda _cluster, _spec, data: data)
+    monkeypatch.setattr(admission, "_with_defaults", lambda _cluster, _spec, data: data)
 
     def submit(_cluster: object, submission: Any, *_: object) -> str:
         started.append(submission.spec)

@@ -92,7 +92,7 @@ def test_the_installed_command_and_the_module_are_the_same() -> None:
 
 def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
     from mesos_actor.apps.cli.submission import run as run_module
-    from mesos_actor.features.job_client.shell import advice
+    from mesos_actor.features.job_client.shell import admission
     from mesos_actor.features.jobs.specs.jobs import BatchSpec
 
     specs: list[BatchSpec] = []
@@ -101,7 +101,7 @@ def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytes
         specs.append(spec)
         return 0
 
-    monkeypatch.setattr(advice, "with_memory_share", lambda _cluster, _spec, data: data)
+    monkeypatch.setattr(admission, "_with_defaults", lambda _cluster, _spec, data: data)
     monkeypatch.setattr(run_module, "run_in_foreground", run_in_foreground)
     options = ("--container-type", "linux", "--network", "own", "--pull", "never", "--read-only")
     assert cli("run", "--image", "host/py thon:3", *options, "--", "x").status == 2

@@ -58,7 +58,7 @@ def test_a_service_is_shown_with_the_copy_that_has_crashed(cluster: Cluster) -> 
 
 
 def test_a_curve_of_calls_is_not_taken_for_that_of_one_call(cluster: Cluster) -> None:
-    with ClusterExecutor(name="pool", masters=cluster.masters, key_dir=cluster.key_dir, cpus=0.1, mem_mb=64) as pool:
+    with ClusterExecutor(name="pool", masters=cluster.masters, key_dir=cluster.key_dir, cpus=0.1, mem=64) as pool:
         call = pool.submit(os.system, gate(cluster.file("end")))
         try:
             until(lambda: "(running)" in cluster.cli("show", "pool").out, "a first point")

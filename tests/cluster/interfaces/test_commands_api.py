@@ -68,7 +68,7 @@ def _callbacks_cannot_break_the_scheduler() -> None:
         raise SystemExit
 
     with Commands() as commands:
-        sleeper, never = commands.start(["sleep", "600"]), commands.start(["true"], mem_mb=9_999)
+        sleeper, never = commands.start(["sleep", "600"]), commands.start(["true"], mem=9_999)
         job = commands.start("echo out; echo err >&2", on_output=on_output)
         assert not job.done.cancel()
         assert job.done.result(LIMIT_S).ok

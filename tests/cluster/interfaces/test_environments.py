@@ -39,7 +39,7 @@ sys.path.append(os.path.abspath("target"))
 import lab, solver
 def look():
     secret = pathlib.Path(os.environ["MESOS_ACTOR_SECRETS"], "token").read_text()
-    with mesos_actor.ClusterExecutor(cpus=0.1, mem_mb=64) as inner:
+    with mesos_actor.ClusterExecutor(cpus=0.1, mem=64) as inner:
         return f"{inner.submit(lab.size).result()} {secret} {pathlib.Path(solver.__file__).parent.name}"
 class Model(mesos_actor.Actor):
     async def look(self) -> str:
@@ -48,7 +48,7 @@ class Model(mesos_actor.Actor):
         return await (await self.spawn(Model)).ask("size")
     def size(self) -> int:
         return lab.size()
-rights = dict(secrets=["token"], credential=True, cpus=0.1, mem_mb=128)
+rights = dict(secrets=["token"], credential=True, cpus=0.1, mem=128)
 with mesos_actor.ClusterExecutor(**rights) as pool:
     print(pool.submit(look).result())
 with mesos_actor.Cluster() as cluster:

@@ -86,13 +86,13 @@ def test_a_call_holds_its_resources_says_why_its_own_calls_wait_and_is_measured(
     go = cluster.directory / "go"
 
     def outer() -> tuple[str, bool]:
-        with ClusterExecutor(resources={"licence": 1}) as inner:
+        with ClusterExecutor(custom_resources={"licence": 1}) as inner:
             future = inner.submit(abs, 1)
             while not go.exists():
                 time.sleep(0.05)
             return os.environ["CUDA_VISIBLE_DEVICES"], future.cancel()
 
-    with executor(cluster, gpus=1, resources={"licence": 1}, credential=True) as pool:
+    with executor(cluster, gpus=1, custom_resources={"licence": 1}, credential=True) as pool:
         future = pool.submit(outer)
         try:
             until(lambda: future.done() or "keeps its resources" in capfd.readouterr().err, "it is told", PATIENCE_S)

@@ -51,7 +51,7 @@ def unharmed(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> It
 
 
 def pool_of(cluster: Cluster) -> ClusterExecutor:
-    return ClusterExecutor(masters=cluster.masters, key_dir=cluster.key_dir, cpus=0.5, mem_mb=64)
+    return ClusterExecutor(masters=cluster.masters, key_dir=cluster.key_dir, cpus=0.5, mem=64)
 
 
 @pytest.fixture
@@ -276,7 +276,7 @@ def test_ctrl_c_ends_a_script_with_its_calls(unharmed: Cluster, block: str) -> N
         "sleeper.py",
         "import os\n"
         "from mesos_actor import ClusterExecutor\n"
-        "pool = ClusterExecutor(cpus=0.5, mem_mb=64)\n"
+        "pool = ClusterExecutor(cpus=0.5, mem=64)\n"
         "call = pool.submit(os.system, 'exec sleep 601')\n"
         f"{block}\n",
     )
@@ -318,9 +318,9 @@ def test_a_script_of_several_files_runs_as_it_is(unharmed: Cluster, tmp_path: Pa
         "    import late\n"
         "    return late.WORD\n"
         "def inner(numbers):\n"
-        "    with ClusterExecutor(cpus=0.1, mem_mb=64) as pool:\n"
+        "    with ClusterExecutor(cpus=0.1, mem=64) as pool:\n"
         "        return list(pool.map(abs, numbers))\n"
-        "with ClusterExecutor(cpus=0.1, mem_mb=64) as pool:\n"
+        "with ClusterExecutor(cpus=0.1, mem=64) as pool:\n"
         "    print(isinstance(pool.submit(shapes.Square, 3).result(), shapes.Square))\n"
         "    print(isinstance(pool.submit(shapes.fails).exception(), shapes.Round))\n"
         "    print(pool.submit(word).result(), pool.submit(inner, [-1, -2]).result())\n"
@@ -349,7 +349,7 @@ def test_calls_run_although_the_script_ends_without_shutdown(unharmed: Cluster, 
         "def mark(name):\n"
         "    time.sleep(0.5)\n"
         "    pathlib.Path(name).touch()\n"
-        "pool = ClusterExecutor(cpus=0.5, mem_mb=64)\n"
+        "pool = ClusterExecutor(cpus=0.5, mem=64)\n"
         f"call = pool.submit(mark, {str(tmp_path / 'mark')!r})\n"
         "call.add_done_callback(lambda call: print(call.task_id))\n"
     )
@@ -376,7 +376,7 @@ def test_calls_print_and_work_where_the_program_does(
 ) -> None:
     name = f"prints-{lane}-{shown}"
     options: dict[str, Any] = {"key_dir": unharmed.key_dir, "show_output": shown, "lane": lane}
-    with ClusterExecutor(masters=unharmed.masters, cpus=0.5, mem_mb=64, name=name, **options) as pool:
+    with ClusterExecutor(masters=unharmed.masters, cpus=0.5, mem=64, name=name, **options) as pool:
         assert pool.submit(os.getcwd).result(LIMIT_S) == str(Path.cwd())
         for _ in range(3):
             pool.submit(print, "the answer").result(LIMIT_S)

@@ -24,7 +24,7 @@ PATIENCE_S = 4 * LIMIT_S
 
 @pytest.fixture(scope="module")
 def one_worker(shared: Cluster) -> Iterator[ClusterExecutor]:
-    with ClusterExecutor(masters=shared.masters, key_dir=shared.key_dir, cpus=0.1, mem_mb=64, max_workers=1) as made:
+    with ClusterExecutor(masters=shared.masters, key_dir=shared.key_dir, cpus=0.1, mem=64, max_workers=1) as made:
         yield made
         made.kill_workers()
     # An idle lane task outlives `shutdown` for a moment, and other tests expect no running task.

@@ -13,7 +13,7 @@ import os, time, mesos_actor
 class Idle(mesos_actor.Actor):
     def ping(self): pass
 
-pool = mesos_actor.ClusterExecutor(name="killed", cpus=0.1, mem_mb=64)
+pool = mesos_actor.ClusterExecutor(name="killed", cpus=0.1, mem=64)
 pool.submit(abs, 1).result()
 mesos_actor.Cluster(namespace="killed").spawn(Idle).ask(Idle.ping).result()
 os.kill(os.getpid(), 9)

@@ -87,7 +87,7 @@ def use_the_client() -> None:
         wait(0)
     with mesos_actor.Commands() as commands:
         assert commands.start(["echo", "x"], cpus=0.1).output().read() == b"x\n"
-    with mesos_actor.ClusterExecutor(cpus=0.1, mem_mb=64, max_workers=1) as pool:
+    with mesos_actor.ClusterExecutor(cpus=0.1, mem=64, max_workers=1) as pool:
         while not (call := pool.submit(abs, -1)).result() or not call.task_id.startswith("calls."):
             pass
         assert pool.submit(bytes, 1 << 20).result() == bytes(1 << 20)

@@ -178,7 +178,7 @@ def test_an_actor_waits_for_an_agent_that_suits_it_and_says_why() -> None:
     assert [answer.result() for answer in answers] == [[], []]
 
 
-@pytest.mark.parametrize("options", [{"cpus": 100}, {"mem_mb": 1e7}, {"resources": {"gpus": 1}}])
+@pytest.mark.parametrize("options", [{"cpus": 100}, {"mem": 1e7}, {"gpus": 1}])
 def test_an_actor_that_no_host_can_hold_is_told_from_one_that_waits_for_room(options: Any) -> None:
     sim = cluster(agents=1)
     actors = sim.actors()

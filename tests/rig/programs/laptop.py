@@ -91,7 +91,7 @@ def main() -> None:
 
         def command(number: int) -> str:
             output = bytearray()
-            job = commands.start(counting("command", number), cpus=0.1, mem_mb=32)
+            job = commands.start(counting("command", number), cpus=0.1, mem=32)
             for chunk in job.output():
                 output += chunk
             job.done.result().check()

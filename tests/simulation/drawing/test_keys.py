@@ -14,7 +14,7 @@ from typing import Any, get_args
 import msgspec
 import pytest
 
-from mesos_actor.features.jobs.specs.cron import CronSpec
+from mesos_actor.features.jobs.specs.cron import CronTiming
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.scale import ScaleTable
 from mesos_actor.features.jobs.specs.services import ServiceSpec, UpdateSpec
@@ -42,7 +42,7 @@ NO_EFFECT: dict[type[msgspec.Struct], set[str]] = {
     UpdateSpec: set(),
     # These say where the number is read. What follows from the number is drawn.
     ScaleTable: {"https", "command", "shell", "json", "metric", "job", "port", "headers", "timeout"},
-    CronSpec: {"history", "notify"},
+    CronTiming: {"history"},
     # These say how a provider is called, and how a machine joins.
     PoolFile: {"setup", "program", "masters", "slurm", "ec2"},
     instructions.Update: set(),
@@ -92,7 +92,7 @@ def tables() -> Iterator[tuple[type, dict[str, Any]]]:
         elif isinstance(step, workload.OrderJob) and isinstance(step.order, instructions.Update):
             yield instructions.Update, step.order.changes()
         elif isinstance(step, workload.RunJob):
-            yield {"batch": BatchSpec, "service": ServiceSpec, "cron": CronSpec}[step.kind], step.file
+            yield {"batch": BatchSpec, "service": ServiceSpec, "cron": CronTiming}[step.kind], step.file
             yield from ((TaskSpec, group) for group in step.file.get("task", ()))
             yield UpdateSpec, step.file.get("update", {})
             yield ScaleTable, step.file.get("scale", {})

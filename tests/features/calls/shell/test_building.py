@@ -11,7 +11,8 @@ import pytest
 
 from mesos_actor.features.calls.shell import building, eviction
 from mesos_actor.features.calls.shell.caches import DESCRIPTION_FILE, directory_of
-from mesos_actor.features.calls.shell.environments import Packages, describe_environment, requirements_of
+from mesos_actor.features.calls.shell.environments import describe_environment
+from mesos_actor.features.job_client.shell.requirements import requirements_of
 from mesos_actor.protocol.errors import InvalidInput
 from tests.features.calls.shell.wheels import write_wheel
 from tests.patience import PATIENCE_S
@@ -25,7 +26,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
 
 
-def built(packages: Packages) -> Path:
+def built(packages: list[str]) -> Path:
     wanted = describe_environment(packages)
     directory = directory_of(wanted.description)
     building.build(directory, wanted, print)
@@ -61,13 +62,13 @@ def test_only_environments_that_nobody_uses_are_evicted(
 def test_the_hashes_of_a_lock_file_are_checked(tmp_path: Path, name: str) -> None:
     wheel = write_wheel(tmp_path)
 
-    def lock(digest: str) -> str:
+    def lock(digest: str) -> list[str]:
         hashes = "".join(f" \\\n --hash=sha256:{number:064}" for number in range(1_000))
         pylock = f"""lock-version = "1.0"\ncreated-by = "hand"\n[[packages]]\nname = "solver"\nversion = "1"
             wheels = [{{path = "{wheel.name}", hashes = {{sha256 = "{digest}"}}}}]"""
         listed = "\n".join([*INDEX, f"solver==1 --hash=sha256:{digest}{hashes}"])
         Path(name).write_text(pylock if name == "pylock.toml" else listed)
-        return name
+        return [name]
 
     assert list(built(lock(hashlib.sha256(wheel.read_bytes()).hexdigest())).rglob("solver.py"))
     with pytest.raises(OSError, match="mismatch"):
@@ -78,7 +79,7 @@ def test_a_uv_lock_is_installed(tmp_path: Path) -> None:
     write_wheel(tmp_path)
     Path("pyproject.toml").write_text('[project]\nname = "mine"\nversion = "1"\ndependencies = ["solver"]')
     subprocess.run([sys.executable, "-m", "uv", "lock", "--no-index", "-f", ".", "-p", sys.executable], check=True)
-    assert list(built("uv.lock").rglob("solver.py"))
+    assert list(built(["uv.lock"]).rglob("solver.py"))
 
 
 @pytest.mark.parametrize(("name", "head"), [("uv.toml", ""), ("pyproject.toml", "[tool.uv.workspace]\n[tool.uv]\n")])
@@ -147,11 +148,11 @@ def test_a_build_tells_its_progress_while_uv_is_silent(monkeypatch: pytest.Monke
 
 
 def test_same_pins_what_is_installed() -> None:
-    assert f"pytest=={pytest.__version__}" in requirements_of("same").split()
+    assert f"pytest=={pytest.__version__}" in requirements_of(["same"]).split()
 
 
-@pytest.mark.parametrize("packages", ["numpy", "loop.txt", "other.lock", ["-e ."], ["uv.lock", "numpy"]])
-def test_what_would_mean_something_else_is_refused(packages: Packages) -> None:
+@pytest.mark.parametrize("packages", ["numpy", ["loop.txt"], ["-r other.lock"], ["-e ."], ["uv.lock", "numpy"]])
+def test_what_would_mean_something_else_is_refused(packages: list[str]) -> None:
     Path("loop.txt").write_text("-r loop.txt")
     Path("other.lock").touch()
     with pytest.raises(InvalidInput, match="packages: "):

@@ -19,7 +19,7 @@ from mesos_actor.features.calls import values
 from mesos_actor.features.calls.shell.executor import ClusterExecutor, RemoteError, RemoteTraceback
 from mesos_actor.features.calls.shell.results import opened
 from mesos_actor.features.calls.shell.wire import VALUE
-from mesos_actor.protocol.errors import ConfigError, InvalidInput
+from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.logs import MemoryLog
 from tests.features.calls.shell.instant_cluster import InstantCluster, Served, executor
 from tests.patience import PATIENCE_S
@@ -194,10 +194,15 @@ def test_wrong_arguments_raise_what_the_standard_executor_raises(options: dict[s
 def test_wrong_options_are_named() -> None:
     wrong: list[dict[str, Any]] = [{"slots": 0}, {"retries": -1}, {"max_pending": 0}, {"max_workers": 0}]
     wrong += [{"lane_ports": range(0)}, {"lane_ports": range(1, 70_000)}, {"lane_ports": range(1, 2), "lane": False}]
-    wrong += [{"max_tasks_per_child": 0}, {"constraints": "a==b"}, {"resources": {"gpus": 1}}, {"slots": 2, "gpus": 1}]
+    wrong += [
+        {"max_tasks_per_child": 0},
+        {"constraints": "a==b"},
+        {"custom_resources": {"gpus": 1}},
+        {"slots": 2, "gpus": 1},
+    ]
     wrong += [{"env": {"THREADS": 1}}]
     for options in wrong:
         with pytest.raises(InvalidInput, match=next(iter(options))):
             ClusterExecutor(insecure=True, **options)
-    with pytest.raises(ConfigError, match="roles"):
+    with pytest.raises(InvalidInput, match="role: "):
         ClusterExecutor(insecure=True, role="bad role", log=MemoryLog())

@@ -45,7 +45,7 @@ class UsesRef(mesos_actor.Actor):
 with mesos_actor.InProcessCluster() as cluster:
     good = cluster.spawn(Good)
     archive = OwnModules().archive()[0]
-    code = msgspec.msgpack.decode(pack(Good, archive))
+    code = msgspec.msgpack.decode(pack(Good, archive, b"/"))
     if sys.argv[1] == "0.4.0":
         code["archive"] = archive
     else:
@@ -53,7 +53,7 @@ with mesos_actor.InProcessCluster() as cluster:
     pathlib.Path("code").write_bytes(msgspec.msgpack.encode(code))
     for kind in (UsesStruct, UsesRef):
         try:
-            pack(kind, archive)
+            pack(kind, archive, b"/")
         except mesos_actor.InvalidInput as error:
             print(error)
 """
@@ -99,7 +99,7 @@ class Teller(mesos_actor.Actor):
 def test_a_class_from_exec_keeps_the_types_of_its_annotations(names: dict[str, Any], tmp_path: Path) -> None:
     scope = dict(names)
     exec(CELL, scope)  # noqa: S102 - as a notebook does
-    loaded = load(pack(scope["Teller"], b""), tmp_path)
+    loaded = load(pack(scope["Teller"], b"", b"/"), tmp_path)
 
     with InProcessCluster() as cluster:
         assert cluster.spawn(loaded).ask("kind", "1.5").result() == "Decimal"

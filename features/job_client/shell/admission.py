@@ -1,0 +1,152 @@
+"""The one list of steps between a job as its user wrote it and the job that runs. (Nomad: job hooks)
+
+`run`, `submit`, `apply` and the Python classes all call `admit`. A step asks the cluster only if the job needs it. A
+short command's time is that of its imports, so the code of such a step is imported only then, too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from msgspec.structs import replace
+
+from ....protocol.errors import InvalidInput
+from ....runtime.client import Client
+from ....runtime.connection import Connection
+from ....runtime.progress import tell
+from ...jobs.default_memory import MEMORY_SHARE, questions_of, with_memory
+from ...jobs.shell.time_limits import with_default_time_limits
+from ...jobs.specs.entrances import CRON, SERVICE, Entrance
+from ...jobs.specs.fields import archives_in
+from ...jobs.specs.jobs import BatchSpec
+from . import advice
+
+if TYPE_CHECKING:
+    from ...jobs.specs.services import ServiceSpec
+    from ...jobs.specs.sidecars import GroupShape
+    from .image_pins import ImagePins
+
+Table = dict[str, Any]
+
+
+class Admitted(NamedTuple):
+    """A job's keys as the cluster is to get them, and the labels that say where its code and variables are from."""
+
+    data: Table
+    labels: dict[str, str]
+
+
+def admit(
+    cluster: Connection,
+    entrance: Entrance,
+    data: Table,
+    spec: BatchSpec | ServiceSpec,
+    *,
+    passed: Sequence[str] = (),
+    pins: ImagePins | None = None,
+    earlier_commit: str = "",
+    are_archives_sent: bool = False,
+    dry_run: bool = False,
+) -> Admitted:
+    """Check a job against the cluster, add the defaults, pin its images, and send its folders and variables.
+
+    Args:
+        cluster: Where the job is to run.
+        entrance: How the job has come in.
+        data: The job's keys, with the contents of its local files. They are not changed.
+        spec: The valid form of `data`.
+        passed: The names of this process's variables that the tasks get.
+        pins: The images that the job has already, if it exists.
+        earlier_commit: The git commit of those of its folders that were sent before.
+        are_archives_sent: Its folders and large files are those of a live job, so the masters have them.
+        dry_run: Store nothing in the cluster.
+
+    Raises:
+        InvalidInput: The job is refused.
+        Unavailable: No master answers.
+    """
+    shapes = shapes_of(spec)
+    _check_scripts(entrance, shapes)
+    if passed:
+        from .own_variables import read
+
+        read(passed)
+    if spec.notify:
+        from ...jobs.shell.notify import require_mail_program
+
+        require_mail_program(cluster)
+    if spec.parent.isdecimal():
+        from ...jobs.shell.names import job_id
+
+        data = data | {"parent": job_id(cluster, spec.parent)}
+
+    if isinstance(spec, BatchSpec):
+        if entrance.defaults == "stored":
+            data = _with_defaults(cluster, spec, data)
+        elif entrance.defaults == "checked" and any(group.time_limit for group in spec.task):
+            cluster.ask(partial(with_default_time_limits, spec=spec, data=data))
+
+    # A registry may deny the image, which is better known before a large folder has been sent.
+    if any(shape.has_image() for shape in shapes):
+        from .image_pins import ImagePins
+
+        pins = pins or ImagePins(cluster, spec.role)
+        data = pins.pin_job(data, shapes)
+
+    labels: dict[str, str] = {}
+    if not are_archives_sent and archives_in(data):
+        from .workdirs import commit_labels, with_sent_workdirs
+
+        unsent = data
+        data = with_sent_workdirs(cluster, spec.role, unsent, dry_run=dry_run)
+        labels = commit_labels(unsent, earlier_commit)
+    if passed and not dry_run:
+        from .own_variables import store
+
+        data, secret_labels = store(cluster, data, passed)
+        labels |= secret_labels
+    return Admitted(data, labels)
+
+
+def shapes_of(spec: BatchSpec | ServiceSpec) -> Sequence[GroupShape]:
+    """Return all that a job runs: a service itself, or a batch's groups followed by its services."""
+    if not isinstance(spec, BatchSpec):
+        return [spec]
+    if not spec.service:
+        return spec.task
+    from ...jobs.specs.workers import worker_specs
+
+    return [*spec.task, *worker_specs(spec)]
+
+
+def _check_scripts(entrance: Entrance, shapes: Sequence[GroupShape]) -> None:
+    try:
+        advice.refuse_slurm_scripts(shapes)
+    except InvalidInput as error:
+        if entrance not in (CRON, SERVICE):
+            raise
+        tell(str(error))  # such a file has been valid, and job files stay valid (docs/reference/compatibility.md)
+
+
+def _with_defaults(cluster: Connection, spec: BatchSpec, data: Table) -> Table:
+    questions = questions_of(spec, data)
+
+    async def ask(client: Client) -> Table:
+        answers_mib = {
+            question: question.default_mib(await client.query(MEMORY_SHARE, question.needs.match()))
+            for question in dict.fromkeys(questions.values())
+        }
+        sized = with_memory(data, {name: answers_mib[question] for name, question in questions.items()})
+
+        # The memory decides which partitions suit a task, and those decide its time limit.
+        return await with_default_time_limits(client, with_memory_of(sized, spec), sized)
+
+    return cluster.ask(ask)
+
+
+def with_memory_of(data: Table, spec: BatchSpec) -> BatchSpec:
+    """Copy each group's memory into the checked spec. Checking a large graph again would take seconds."""
+    pairs = zip(spec.task, data["task"], strict=True)
+    return replace(spec, task=tuple(replace(group, mem=table.get("mem", group.mem)) for group, table in pairs))

@@ -1,0 +1,78 @@
+"""Admits the work of the Python classes that run it themselves: `Commands`, `ClusterExecutor` and `Cluster`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ....actors.framework import Framework
+from ....protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
+from ....protocol.errors import InvalidInput
+from ....runtime.connection import Connection
+from ....runtime.logs import Log
+from ....runtime.progress import notices_to
+from ...jobs.specs.entrances import Entrance
+from ...jobs.specs.fields import archives_in
+from ...jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec
+from ...jobs.specs.options import STAND_IN, batch_of, check_options, errors_by_option, with_options
+from .admission import admit
+from .image_pins import ImagePins
+from .local_files import checked_batch, with_local_files
+
+TIMEOUT_S = 30.0
+"""How long a request waits for a leading master."""
+
+
+class ProgramJob:
+    """The job of one Python object. The task's keys among its `options` are the defaults of all its tasks.
+
+    The constructor reads and sends the local files, and pins the image. It raises InvalidInput, and Unavailable if one
+    of those steps gets no answer. Notices become warnings in `log`.
+    """
+
+    def __init__(self, cluster: Connection, entrance: Entrance, options: Mapping[str, Any], log: Log) -> None:
+        check_options(entrance, options)
+        self._cluster = cluster
+        self._entrance = entrance
+        self._log = log
+        written = {"failover_timeout": FAILOVER_TIMEOUT_S} | batch_of("job", {**options, **STAND_IN})
+        self._pins = ImagePins(cluster, written.get("role", "*"))
+
+        data, self.spec = self._admit(with_local_files(written))
+        self.failover_timeout_s = duration_ms(self.spec.failover_timeout, "failover_timeout") / 1_000
+        self.defaults: dict[str, Any] = data["task"][0]
+        """The admitted keys that every task has, unless it has its own."""
+
+    def configure(self, scheduler: Framework, name: str) -> None:
+        """Give the job's keys to its scheduler. Raises ConfigError for an invalid name."""
+        scheduler.name = name
+        scheduler.roles = (self.spec.role,)
+        scheduler.priority = self.spec.priority
+        scheduler.preemptible = self.spec.preemptible
+        scheduler.labels = {**scheduler.labels, **self.spec.labels()}
+        scheduler.failover_timeout_s = self.failover_timeout_s
+        scheduler.info()
+
+    def admit_task(self, own: Mapping[str, Any]) -> TaskSpec:
+        """Return a task with these keys and the defaults. Raises like the constructor."""
+        table = with_local_files(own)
+        if archives_in(table):  # the masters keep only the few archives that the job's labels name
+            raise InvalidInput("workdir, uris: a folder or a large file is sent only once; give it to the constructor")
+
+        # The job's archives have been sent, and a task must not wait for a master to confirm that.
+        data = {"name": "job", "role": self.spec.role, "task": [with_options(self.defaults, table)]}
+        _, spec = self._admit(data, are_archives_sent=True)
+        return spec.task[0]
+
+    def _admit(self, data: dict[str, Any], are_archives_sent: bool = False) -> tuple[dict[str, Any], BatchSpec]:
+        with errors_by_option(), notices_to(self._warn):
+            spec = checked_batch(data, data)
+            admitted, _ = admit(
+                self._cluster, self._entrance, data, spec, pins=self._pins, are_archives_sent=are_archives_sent
+            )
+            if admitted is not data:
+                spec = batch_spec(admitted)
+        return admitted, spec
+
+    def _warn(self, text: str) -> None:
+        self._log.event("warning", "admission", {"text": text})

@@ -1,0 +1,96 @@
+"""The ways in which work enters the cluster, and how they differ.
+
+Every entrance takes every key of a batch and of its task, except those that are listed here with a reason.
+docs/reference/entrances.md is generated from this file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Literal, NamedTuple
+
+from ....protocol.errors import InvalidInput
+
+
+class Entrance(NamedTuple):
+    """One way in."""
+
+    name: str
+    refusals: Mapping[str, str]
+    """Keys, separated by spaces -> why the entrance cannot take them, and what to do instead."""
+    defaults: Literal["stored", "checked", "unasked"]
+    """What the admission does about the cluster's default memory and time limits. `stored`: writes them into the job.
+    `checked`: only refuses a limit above the maximum, because the work outlives hosts and limits, and each task gets
+    the defaults of its own day. `unasked`: nothing, because none apply, or the caller must not wait for a master."""
+
+    def check_keys(self, keys: Iterable[str], where: str = "") -> None:
+        """Raise InvalidInput for the first key that this entrance does not take. `where` precedes the key."""
+        given = set(keys)
+        for refused, reason in self.refusals.items():
+            for key in filter(given.__contains__, refused.split()):
+                raise InvalidInput(f"{where}{key}: not for {self.name}: {reason}")
+
+
+_OF_A_SWEEP = "array each indexes max_running max_failures"
+_FILES = "stdout stderr output_files"
+_ATTENDED = {
+    "after hold start_at nice": "only a submitted batch waits in the queue without its program; submit a batch",
+    "service mounts": "only a job that the cluster keeps can own services or borrow volumes; submit a batch",
+}
+_WORKERS = _ATTENDED | {
+    f"instances {_OF_A_SWEEP} gang start_timeout": "your program says what runs; start as many as you need",
+    _FILES: "output appears in your program; return results as values",
+    "ports container.publish template terminal sidecar init group_volumes health_check readiness_check": (
+        "a host provides that only to a command; use Commands, or a service"
+    ),
+    "limits oom_kill idle_limit exclusive revocable reuse_container": (
+        "it needs a container for each task, and a worker's container serves many; use Commands"
+    ),
+    "stop_signal warn_before warn_signal requeues": "a worker handles its signals and its exit itself; use Commands",
+    "placement max_agent_losses": "workers are placed and replaced by rules of their own; see constraints",
+}
+
+BATCH = Entrance("a batch", {}, "stored")
+RUN = Entrance("run", _ATTENDED, "stored")
+CRON = Entrance(
+    "a cron job",
+    {
+        "after hold start_at": "the schedule says when a run starts; to pause it, use: mesos-actor cron suspend",
+        "parent": "it lasts until you remove it; leave the key out",
+        _FILES: "it saves no files; read output with: mesos-actor logs",
+    },
+    "checked",
+)
+SERVICE = Entrance(
+    "a service",
+    {
+        "time_limit idle_limit warn_before warn_signal retries requeues": (
+            "its copies run until they are stopped, and always restart; for work that ends, write a [[task]]"
+        ),
+        f"{_OF_A_SWEEP} gang start_timeout": "its copies are alike and independent; set instances",
+        _FILES: "it saves no files; read output with: mesos-actor logs",
+        "hold start_at nice": "it does not wait in the batches' queue; apply the file when the service is due",
+        "preemptible revocable exclusive": "its copies keep exactly what they request; see priority and scale",
+    },
+    "unasked",
+)
+COMMANDS = Entrance(
+    "Commands",
+    _ATTENDED
+    | {
+        f"instances {_OF_A_SWEEP} gang": "your program says what runs; call start for each command, or start_gang",
+        _FILES: "your program reads the files; use on_output, or the handle's output",
+        "requeues max_agent_losses revocable": "a command runs again only as often as retries says; set that",
+    },
+    "unasked",
+)
+CALLS = Entrance("ClusterExecutor", _WORKERS, "checked")
+ACTORS = Entrance(
+    "actors",
+    _WORKERS
+    | {
+        "retries kill_grace": "the supervisor stops and restarts an actor; see restart and max_restarts",
+        "priority preemptible parent notify": "a namespace is one job, which all your programs share; leave it out",
+    },
+    "unasked",
+)

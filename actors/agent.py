@@ -9,13 +9,15 @@ The handlers follow the order of a task's life cycle. The logic is in agent_part
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from itertools import chain
+from typing import Protocol
 
 from msgspec.structs import replace
 
 from ..protocol.ids import Address, ContainerId, Node, address
+from ..protocol.known_masters import KnownMasters
 from ..protocol.location import copied
 from ..protocol.messages.agents import (
     Ping,
@@ -77,7 +79,7 @@ from .agent_parts.tasks import Tasks
 from .agent_parts.update_streams import UpdateStreams
 from .agent_parts.uptime import Uptime
 from .agent_parts.workload import Workload
-from .composition import Composition, Extensions, timer
+from .composition import Composition, Extensions, on_event, timer
 from .conditions import Conditions
 from .live_settings import apply_settings
 from .settings import AgentSettings
@@ -126,24 +128,52 @@ PARTS = (
 """Classes of the parts that handle messages beside the agent itself."""
 
 
+class ResultKeeper(Protocol):
+    """The extension that answers Vacate. It knows the sandboxes whose declared files the masters' store lacks, and
+    which of these no user has fetched either."""
+
+    def unsaved(self) -> Collection[ContainerId]: ...
+    def unfetched(self) -> Iterable[ContainerId]: ...
+
+
 class Agent(Actor):
     """The agent of one host. All state other than `settings` comes from its records, its master and its ports.
-    `extensions` create the features' parts, in this order, after the agent's own."""
+    `extensions` create the features' parts, in this order, after the agent's own.
+    `masters` is a list that follows the cluster, in place of the fixed one of the settings."""
 
-    def __init__(self, settings: AgentSettings, extensions: Sequence[Callable[[Agent], object]] = ()) -> None:
+    def __init__(
+        self,
+        settings: AgentSettings,
+        extensions: Sequence[Callable[[Agent], object]] = (),
+        masters: KnownMasters | None = None,
+    ) -> None:
+        self._parts = Composition()
         self.extensions = Extensions()
         self.settings = settings
-        self.workload = Workload(settings.max_completed_tasks)
-        self.workload.counters.executor_directory_max_allowed_age_secs = settings.gc_delay_ms / 1_000
+        self.workload = Workload(settings.max_completed_tasks, settings.gc_delay_ms)
         self.streams = UpdateStreams(settings.update_retry_ms * 1_000, settings.update_retry_max_ms * 1_000)
-        self.registration = Registration(settings, self.streams, self._register_message, self._abandoned_text)
-        self.reports = StatusUpdates(settings, self.registration, self.streams, self.workload, self.extensions)
+        self.registration = Registration(
+            settings,
+            self.streams,
+            self._register_message,
+            self._abandoned_text,
+            self._has_lost_launcher,
+            self._on_removed,
+            masters,
+        )
+        self.reports = StatusUpdates(settings, self.registration, self.streams, self.workload, self._parts)
         self.conditions = Conditions(self._report_conditions)
         sizes = VolumeSizes(settings, self.workload, self._report_conditions)
         self.resources = AgentResources(settings, self.registration, self.workload, self.conditions, sizes)
         self.syncs = FileSyncs(settings.boot_id, self.registration, self.resources, self.conditions)
         self.executors = Executors(settings, self.registration, self.reports, self.workload, self.resources, self.syncs)
         self.queues = TaskQueues(self.registration, self.reports, self.workload, self.conditions)
+        self.uptime = Uptime(settings, self.registration, self.workload, self.conditions)
+        self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources, self.uptime)
+        self.sessions = ExecSessions(self.registration, self.workload, settings)
+        self.configuration = Configuration(
+            settings.hostname, self.registration, self.reports, self.sessions, self.workload
+        )
         self.tasks = Tasks(
             settings,
             self.registration,
@@ -153,46 +183,35 @@ class Agent(Actor):
             self.resources,
             self.queues,
             self.syncs,
+            self.health,
+            self.sessions,
+            self.configuration,
         )
         kills = self.tasks.kills
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
 
         self.gpu_use = GpuUse(settings, self.registration, self.streams, self.workload)
         self.requests = ClientRequests(self.workload, self.gpu_use, settings.gc_delay_ms)
-        self.idle_limits = IdleLimits(self.reports, kills, self.requests, self.gpu_use, self.workload)
+        self.idle_limits = IdleLimits(self.reports, kills, self.requests, self.gpu_use, self.workload, self.send_pong)
         self.image_lookups = ImageLookups(self.workload)
         self.departure = Departure(settings, self.registration, self.workload)
         self.shutdown = Shutdown(
             self.registration, self.workload, self.conditions, self.recovery, kills, self.executors, self.queues
         )
         self.disk = DiskPressure(
-            settings, self.workload, self.conditions, self._forget_sandboxes, self.tasks.on_launch_failed
+            settings,
+            self.workload,
+            self.conditions,
+            self._forget_sandboxes,
+            self.tasks.on_launch_failed,
+            self._unfetched_results,
         )
-        self.uptime = Uptime(settings, self.registration, self.workload, self.conditions)
-        self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources, self.uptime)
-        self.sessions = ExecSessions(self.registration, self.workload, settings)
-
-        # Earlier parts reach later ones through callbacks.
-        self.tasks.exit_listeners.append(self.sessions.on_container_exited)
-        self.tasks.exit_listeners.append(self.disk.on_container_exited)
-        self.tasks.health = self.health
-        self.tasks.watch_idleness = self.idle_limits.watch
-        self.idle_limits.send_pong = self.send_pong
-        self.tasks.warn = self.sessions.warn
-        self.reports.on_framework_left = self.send_pong
-        self.registration.is_unfit = self._has_lost_launcher
-        self.registration.on_removed = lambda ctx, text: self._shut_down(ctx, ShutdownAgent(text, end_tasks=True))
 
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
         self.samples = Samples(self.sessions, self.requests, self.workload)
-        self.configuration = Configuration(
-            settings.hostname, self.registration, self.reports, self.tasks, self.sessions, self.workload
-        )
         self.access = AgentAccess(self.workload.access, self.sessions.follow_access)
         self.keys = AgentKeys(settings.has_keys)
         self.oversubscription = Oversubscription(settings, self.workload, self.requests, kills, self._report_conditions)
-        self.unsaved_results: Collection[ContainerId] | None = None
-        """Set by the extension that answers Vacate: the sandboxes whose declared files are only here."""
         #: The last report of each containerizer.
         self._slow_containers: dict[str, tuple[SlowContainer, ...]] = {}
         self._shutdown_text = ""
@@ -200,9 +219,10 @@ class Agent(Actor):
         self._sync_polls_left = SYNC_POLLS
         for create in extensions:
             self.extensions.add(create(self))
+        self._keeper = self.extensions.find(ResultKeeper)
 
         parts = (part for part in vars(self).values() if isinstance(part, PARTS))
-        self._parts = Composition(
+        self._parts.add(
             (self, *parts, kills, sizes, self.sessions.audit, *self.extensions.parts),
             {
                 **self.guards,
@@ -236,7 +256,7 @@ class Agent(Actor):
     def on_start(self, ctx: Context) -> None:
         """Load the identity from the records. With earlier state, recover the containers first. Otherwise register at
         once, and terminate any containers that a previous agent left behind."""
-        self.extensions.emit("agent_started", ctx)
+        self._parts.emit("agent_started", ctx)
         self.streams.clock_origin_us = ctx.wall_clock().origin_us
         records = ctx.recovered
         identity = records.get(IDENTITY_KEY)
@@ -364,7 +384,7 @@ class Agent(Actor):
             time_us=ctx.now_us,
             resource_state=self.resources.state(),
             image_types=settings.image_types,
-            saves_results=self.unsaved_results is not None,
+            saves_results=self._keeper is not None,
             has_unsaved_results=bool(self.unsaved_results),
             keys_digest=self.keys.digest,
         )
@@ -392,7 +412,7 @@ class Agent(Actor):
 
         self._pass_on_lease(ctx)
         self.access.use(ctx, message.access)
-        self.extensions.emit("registered", ctx, message)
+        self._parts.emit("registered", ctx, message)
         held = self.registration.confirmed_launches(sender, message)
         if self.conditions.blocking is None:  # otherwise they are reported as missing
             for order in held:
@@ -407,6 +427,9 @@ class Agent(Actor):
     @handles(ShutdownAgent, sender=Sender.MASTER)
     def on_shutdown_agent(self, ctx: Context, _sender: Address, message: ShutdownAgent) -> None:
         self._shut_down(ctx, message)
+
+    def _on_removed(self, ctx: Context, text: str) -> None:
+        self._shut_down(ctx, ShutdownAgent(text, end_tasks=True))
 
     def _shut_down(self, ctx: Context, message: ShutdownAgent) -> None:
         """The master rejects this agent: report why and exit. With `end_tasks`, terminate all tasks first."""
@@ -460,6 +483,7 @@ class Agent(Actor):
             idle_tasks=self.idle_limits.warned_tasks(),
         )
 
+    @on_event("framework_left")
     def send_pong(self, ctx: Context) -> None:
         """Tell the leader of a change without waiting for its next ping."""
         if self.registration.connected:
@@ -564,6 +588,13 @@ class Agent(Actor):
 
     # -- sandboxes -------------------------------------------------------------------------------------------------
 
+    @property
+    def unsaved_results(self) -> Collection[ContainerId]:
+        return () if self._keeper is None else self._keeper.unsaved()
+
+    def _unfetched_results(self) -> tuple[ContainerId, ...]:
+        return () if self._keeper is None else tuple(self._keeper.unfetched())
+
     @handles(GarbageCollected, sender=Sender.PORT)
     def on_garbage_collected(self, ctx: Context, _sender: Address, message: GarbageCollected) -> None:
         self.workload.counters.path_removals_failed += message.failed
@@ -575,7 +606,7 @@ class Agent(Actor):
         if removed:
             self.workload.counters.path_removals_succeeded += len(removed)
             delete_ended(ctx, self.workload.ended.forget(removed))
-            self.extensions.emit("sandboxes_removed", ctx, removed)
+            self._parts.emit("sandboxes_removed", ctx, removed)
             ctx.log("garbage_collected", removed=len(removed))
 
     @timer(GC_TIMER)
@@ -584,7 +615,7 @@ class Agent(Actor):
         in_use = self.workload.sandboxes_in_use()
         owned = self.workload.owners.frameworks()
         max_age_ms = self.uptime.sandbox_max_age_ms(ctx)
-        ctx.send(SANDBOX, CollectGarbage(max_age_ms, in_use, owned, tuple(self.disk.unfetched())))
+        ctx.send(SANDBOX, CollectGarbage(max_age_ms, in_use, owned, self._unfetched_results()))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
 
     def on_stop(self, ctx: Context) -> None:

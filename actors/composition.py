@@ -4,7 +4,11 @@ Decorators mark the parts' methods: `@handles(Decline, sender=Sender.FRAMEWORK)`
 `@after_commit(SetWeight)`, `@after_refusal(SetWeight)`, `@recovers(WeightRecord)`, `@on_event("term_began")`.
 `Composition` builds dispatch tables from them once, when the parts are created, so that a message costs one lookup.
 
-An **extension** is a part that a feature adds to the master or the agent, which do not know its class.
+A part gets the earlier parts that it needs as arguments, and reaches later ones by emitting an event. No constructor
+sets another part's attributes, so each can be read alone, and none is ever half made.
+
+An **extension** is a part that a feature adds to the master or the agent, which do not know its class. To ask one a
+question, they declare a protocol and look for it with `Extensions.find`.
 """
 
 from __future__ import annotations
@@ -21,37 +25,39 @@ from .actor import Context, Guard
 M = TypeVar("M", bound=Callable[..., object])
 P = TypeVar("P")
 
+# What a part can listen to. Each comment names the arguments after `ctx`.
 Event = Literal[
-    "term_began",
+    # -- in a leader
+    "term_began",  # the registry's records, after `@recovers` has seen them
     "term_ended",
-    "framework_loaded",
-    "framework_changed",
-    "link_lost",
-    "agent_started",
-    "recovered",
-    "registered",
-    "task_launched",
-    "task_updated",
-    "array_finished",
-    "vacating",
-    "sandboxes_removed",
+    "committed",  # the `Command` and the records that it changed, before its `@after_commit`
+    "access_changed",
+    "framework_loaded",  # each live `FrameworkEntry`, oldest first, after `term_began`
+    "framework_changed",  # the `FrameworkEntry`, after the handler in which it has subscribed, ended, or been woken
+    "link_lost",  # the `Node` of a process that is no longer connected
+    "allocating",  # none; before the scheduler makes offers
+    "allocated",
+    "rooms_declared",  # a service's `FrameworkEntry` and its `KeptRoom`s
+    "tasks_added",  # none; tasks are sent to an agent, or an agent has registered with some
+    "tasks_recalled",  # the `AgentEntry`, a page of the tasks that have ended there, and the offset of their times
+    "agent_returning",  # the `AgentRecord` of an unreachable agent, before it is admitted again
+    "moves_changed",  # an `AgentEntry` with moving volumes that has registered, or has confirmed an operation
+    # -- in a leader, from `ClusterState`, which has no `ctx` to pass
+    "framework_state_changed",  # the id of a framework that may have connected, left, ended, or stopped its last task
+    "copy_ended",  # a service's `TaskEntry`, before its resources are freed
+    # -- in an agent
+    "agent_started",  # none; before the agent reads its records
+    "recovered",  # the agent's records by key, after its workload is restored and before any task can end
+    "registered",  # the master's `Registered`
+    "task_launched",  # the `TaskRun` and its `RunTasks`, before the task is persisted
+    "task_running",  # the `TaskRun` of a command that has started, or is found running after a restart
+    "task_updated",  # the `TaskRun` and its new `Status` or `TaskOutcome`, in the handler that persists it
+    "array_finished",  # pairs of `TaskRun` and `Status`, likewise: it replaces `task_updated` for quick instances
+    "container_exited",  # the `ContainerExited`, possibly more than once
+    "framework_left",  # none; nothing of a removed framework runs here any more
+    "vacating",  # the leader's `Vacate`
+    "sandboxes_removed",  # their containers' ids
 ]
-"""What an extension can listen to. The arguments after `ctx`:
-
-    term_began      the registry's records, after `@recovers` has seen them
-    term_ended      none
-    framework_loaded   each live `FrameworkEntry`, oldest first, after `term_began`
-    framework_changed  the `FrameworkEntry`, after the handler in which it has subscribed, ended, or been woken
-    link_lost       the `Node` of a process that is no longer connected to the leader
-    agent_started   none; before the agent reads its records
-    recovered       the agent's records by key, after its workload is restored and before any task can end
-    registered      the master's `Registered`
-    task_launched   the `TaskRun` and its `RunTasks`, before the task is persisted
-    task_updated    the `TaskRun` and its new `Status` or `TaskOutcome`, in the handler that persists it
-    array_finished  pairs of `TaskRun` and `Status`, likewise: it replaces `task_updated` for instances that were quick
-    vacating        the leader's `Vacate`
-    sandboxes_removed  their containers' ids
-"""
 
 
 def _marker(attribute: str, value: object) -> Callable[[M], M]:
@@ -104,53 +110,61 @@ class Extensions:
 
     def __init__(self) -> None:
         self.parts: list[object] = []
-        self._listeners: dict[Event, list[Callable[..., None]]] = {event: [] for event in get_args(Event)}
+        self._by_class: dict[object, Any] = {}
 
     def add(self, *parts: object) -> None:
-        """Add parts, and subscribe their listeners. Call this before the actor creates its `Composition`."""
+        """Add parts. Call this while the actor is being created."""
         self.parts += parts
         for part in parts:
-            for name, function in marked(type(part)):
-                if hasattr(function, "__event__"):
-                    self._listeners[function.__event__].append(getattr(part, name))
+            self._by_class |= dict.fromkeys(type(part).__mro__, part)
+
+    def find(self, kind: Callable[..., P]) -> P | None:
+        """Return the part that inherits from this class or protocol, if there is one."""
+        return self._by_class.get(kind)
 
     def get(self, kind: type[P]) -> P:
         """Return the part of this class. Raises InternalError if it has not been added."""
-        for part in self.parts:
-            if isinstance(part, kind):
-                return part
-        raise InternalError(f"the actor has no extension {kind.__name__}; add it before those that need it")
-
-    def emit(self, event: Event, ctx: Context, *arguments: object) -> None:
-        """Call the event's listeners."""
-        for listener in self._listeners[event]:
-            listener(ctx, *arguments)
+        part = self.find(kind)
+        if part is None:
+            raise InternalError(f"the actor has no extension {kind.__name__}; add it before those that need it")
+        return part
 
 
 class Composition:
-    """Dispatch tables for the marked methods of `parts`. `guards` has the `Guard` for each kind of sender that a
-    handler may declare. Raises InternalError if two methods are marked for the same event."""
+    """Dispatch tables for the marked methods of an actor's parts. It begins empty, so that parts can be given it."""
 
-    def __init__(self, parts: Iterable[object], guards: Mapping[Sender | None, Guard]) -> None:
+    def __init__(self) -> None:
         self.messages: dict[type[Message], tuple[Guard, Callable[[Context, Any, Any], None]]] = {}
         self.timers: dict[str, Callable[[Context, str], None]] = {}
         self.commits: dict[type[Message], Callable[[Context, Any, Any], None]] = {}
         self.refusals: dict[type[Message], Callable[[Context, Any, Any], bool]] = {}
         self.records: dict[type[Record], Callable[[Context, Any], None]] = {}
+        self.listeners: dict[Event, list[Callable[..., None]]] = {event: [] for event in get_args(Event)}
+
+    def add(self, parts: Iterable[object], guards: Mapping[Sender | None, Guard]) -> None:
+        """Enter the parts' marked methods. `guards` has the `Guard` for each kind of sender that a handler may declare.
+        Raises InternalError if two methods have the same mark, other than `@on_event`."""
         for part in parts:
             for name, function in marked(type(part)):
                 method = getattr(part, name)
                 for kind in getattr(function, "__handles__", ()):
-                    _register(self.messages, kind, (guards[function.__sender__], method))
+                    register(self.messages, kind, (guards[function.__sender__], method))
                 for command in getattr(function, "__commits__", ()):
-                    _register(self.commits, command, method)
+                    register(self.commits, command, method)
 
                 for command in getattr(function, "__refusals__", ()):
-                    _register(self.refusals, command, method)
+                    register(self.refusals, command, method)
                 if hasattr(function, "__recovers__"):
-                    _register(self.records, function.__recovers__, method)
+                    register(self.records, function.__recovers__, method)
                 if hasattr(function, "__timer__"):
-                    _register(self.timers, function.__timer__, method)
+                    register(self.timers, function.__timer__, method)
+                if hasattr(function, "__event__"):
+                    self.listeners[function.__event__].append(method)
+
+    def emit(self, event: Event, *arguments: object) -> None:
+        """Call the event's listeners, in the order in which their parts were added."""
+        for listener in self.listeners[event]:
+            listener(*arguments)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         """Call the handler if the sender is authorized. A message without a handler is logged."""
@@ -174,7 +188,8 @@ class Composition:
             handler(ctx, rest)
 
 
-def _register(table: dict[Any, Any], key: Any, value: object) -> None:
+def register(table: dict[Any, Any], key: Any, value: object) -> None:
+    """Add an entry to a dispatch table. Raises InternalError if the key is taken."""
     if key in table:
         raise InternalError(f"two methods are marked for {key}")
     table[key] = value

@@ -1,6 +1,7 @@
 """One term of a leading master: all its tables, and the parts that work with them.
 
-The parts are created in dependency order: each receives the earlier parts that it needs.
+The parts are created in dependency order: each receives the earlier parts that it needs, and emits events for later
+ones (composition.py).
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from ..protocol.errors import InternalError
 from ..protocol.ids import Address, Node
 from ..protocol.messages.base import Message
-from ..protocol.messages.registry import FrameworkRecord, Leading, ProposalRefused
+from ..protocol.messages.registry import AppendAudit, FrameworkRecord, Leading, ProposalRefused
 from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import SCHEDULERS_PRINCIPAL
 from ..protocol.senders import Sender
@@ -21,11 +22,10 @@ from .access.job_keys import JobKeys
 from .access.logins import Logins
 from .access.secrets import Secrets
 from .actor import Actor, Context
-from .composition import Composition, Extensions
 from .inspection.journal_writer import JournalWriter
 from .leader_state.consistency import contradictions
-from .leader_state.registry_client import COLLECT_INTERVAL_US, RegistryClient
-from .leader_state.term_tables import Replies, TermFacts, TermPart, TermTables
+from .leader_state.registry_client import COLLECT_INTERVAL_US, PendingRequest, RegistryClient
+from .leader_state.term_tables import TermPart, TermTables
 from .master_parts.changes import Watchers
 from .master_parts.frameworks import Frameworks
 from .master_parts.given_ports import GivenPorts
@@ -51,8 +51,6 @@ from .master_parts.tasks import Tasks
 from .master_parts.term_metrics import TermMetrics
 from .master_parts.volume_moves import VolumeMoves
 from .problems.reports import ProgressReports
-from .scheduling import SchedulerCore
-from .settings import MasterSettings
 from .sharing.ended_copies import EndedCopies
 from .sharing.gang_launches import GangLaunches
 from .sharing.host_facts import MasterFacts
@@ -72,25 +70,21 @@ class LeaderTerm:
 
     def __init__(
         self,
-        settings: MasterSettings,
-        facts: TermFacts,
-        scheduling: SchedulerCore,
-        replies: Replies,
+        tables: TermTables,
         deposed: Callable[[Context, ProposalRefused], None],
         extensions: Sequence[Callable[[LeaderTerm], object]] = (),
     ) -> None:
-        tables = TermTables(settings, facts, scheduling, replies)
         self.tables = tables
-        self.facts = facts
+        self.facts = tables.term
         self.cluster = tables.cluster
+        self.composition = tables.composition
+        self.extensions = tables.extensions
 
-        self.registry = RegistryClient(tables, deposed)
+        self.registry = RegistryClient(tables, deposed, self._audit_of)
         self.auditor = Auditor(tables, self.registry)
         self.authorizer = Authorizer(tables, self.registry, self.auditor)
         self.secrets = Secrets(tables, self.registry)
         self.job_keys = JobKeys(tables, self.registry)
-        self.logins = Logins(tables, self.registry)
-        self.invitations = Invitations(tables, self.registry, self.job_keys, self.logins)
 
         self.metrics = TermMetrics(tables, self.registry)
         self.portions = PortionedWork(tables)
@@ -102,13 +96,13 @@ class LeaderTerm:
         self.operations = ResourceOperations(tables, self.offers)
         self.launches = Launches(tables, self.sessions, self.offers, self.operations, self.job_keys)
         self.kills = Kills(tables)
-        self.volume_moves = VolumeMoves(tables, self.operations, self.kills)
+        self.ended_copies = EndedCopies(tables, self.offers)
+        self.volume_moves = VolumeMoves(tables, self.operations, self.kills, self.ended_copies.keep_for_moves)
         self.given_ports = GivenPorts(tables, self.registry, self.offers)
         self.image_lookups = ImageLookups(tables)
 
         self.history = History(tables)
         self.earlier_ends = EarlierEnds(tables, self.history, self.offers, self.reconciling)
-        self.history.on_recalled = self.earlier_ends.collect
         self.restores = Restores(tables, self.earlier_ends)
         self.failures = AgentFailures(tables, self.registry, self.portions, self.sessions, self.offers, self.history)
         self.agents = Agents(
@@ -128,7 +122,8 @@ class LeaderTerm:
         self.held = self.operators.held
         self.forecast_queries = self.operators.forecast_queries
         self.watchers = Watchers(tables, self.operators)
-        self.logins.have_gateways_reached = self.watchers.have_gateways_reached
+        self.logins = Logins(tables, self.registry, self.watchers.have_gateways_reached)
+        self.invitations = Invitations(tables, self.registry, self.job_keys, self.logins)
         self.frameworks = Frameworks(
             tables,
             self.registry,
@@ -144,35 +139,27 @@ class LeaderTerm:
         self.removals = Removals(tables, self.registry)
         self.ephemeral_agents = EphemeralAgents(tables, self.registry, self.failures)
         self.journal_writer = JournalWriter(tables, self.registry)
-        self.progress_reports = ProgressReports(tables)
 
         self.host_facts = MasterFacts(tables)
+        tables.scheduling.use_facts(self.host_facts)
         self.startup_gate = StartupGate(tables, self.offers)
-        self.offers.before_allocation = self.startup_gate.hold_opened_hosts
-        self.agents.on_return = self.startup_gate.note_return
-        self.progress_reports.on_stored = self.startup_gate.note_report
-        self.ended_copies = EndedCopies(tables, self.offers)
-        self.volume_moves.on_rooms = self.ended_copies.keep_for_moves
+        self.progress_reports = ProgressReports(tables, self.startup_gate.note_report)
         self.quotas = Quotas(tables, self.registry, self.offers)
         self.time_limits = TimeLimits(tables, self.registry, self.offers, self.operators)
         self.team_orders = TeamOrders(tables, self.authorizer, self.quotas, self.time_limits, self.operators)
-        self.authorizer.on_change = self.offers.apply_access
         self.preemptor = Preemptor(tables, self.offers, self.kills)
         self.gang_launches = GangLaunches(tables, self.launches)
         self.past_use = PastUseWriter(tables, self.registry)
-        self.launches.on_tasks = self.agents.on_tasks = self.past_use.note_tasks
-        self.offers.allocation_listeners.append(self.past_use.note_allocation)
 
-        self.extensions = Extensions()
         for create in extensions:
             self.extensions.add(create(self))
 
         kernel_parts = [part for part in vars(self).values() if isinstance(part, TermPart)]
-        self.composition = Composition(
+        self.composition.add(
             [*kernel_parts, *self.extensions.parts],
             {
                 **Actor.guards,
-                Sender.KEY_HOLDER: replies.key_holder,
+                Sender.KEY_HOLDER: tables.replies.key_holder,
                 Sender.ANYBODY: self.authorizer.anybody,
                 Sender.HOST: self.authorizer.host,
                 Sender.OPERATOR: self.authorizer.operator,
@@ -183,9 +170,9 @@ class LeaderTerm:
             },
         )
 
-        # These parts dispatch to the others, which is possible only now that all exist.
-        self.registry.steps = self.composition
-        self.sessions.dispatch = self.authorizer.dispatch = self.composition.on_message
+    def _audit_of(self, request: PendingRequest) -> AppendAudit | None:
+        """The auditor writes through the registry client, so that client is created first and asks here."""
+        return self.auditor.audit_of(request)
 
     def load(self, ctx: Context, message: Leading) -> Iterator[None]:
         """Load the registry's records. Agents and frameworks are expected to re-register; agents report the tasks.
@@ -199,9 +186,9 @@ class LeaderTerm:
                 yield
 
         self.failures.expect_agents(ctx)
-        self.extensions.emit("term_began", ctx, message.records)
+        self.composition.emit("term_began", ctx, message.records)
         for framework in self.cluster.frameworks.values():
-            self.extensions.emit("framework_loaded", ctx, framework)
+            self.composition.emit("framework_loaded", ctx, framework)
             yield
 
         self.quotas.begin(ctx)
@@ -213,7 +200,7 @@ class LeaderTerm:
         """End the term: notify all pending requesters and connected peers at once, and cancel all timers."""
         self.registry.give_up(ctx)
         self.operators.give_up(ctx)
-        self.extensions.emit("term_ended", ctx)
+        self.composition.emit("term_ended", ctx)
         self.kills.give_up(ctx, refused)
         self.operations.give_up(ctx, refused)
         self.watchers.end(ctx, refused)
@@ -228,7 +215,7 @@ class LeaderTerm:
         self.registry.pending.forget_node(node)
         self.portions.link_lost(node)
         self.held.link_lost(ctx, node)
-        self.extensions.emit("link_lost", ctx, node)
+        self.composition.emit("link_lost", ctx, node)
         self.registration_parts.link_lost(node)
         self.failures.disconnect_node(ctx, node)
         self.frameworks.disconnect_node(ctx, node)
@@ -265,9 +252,8 @@ class LeaderTerm:
 
     def _announce_frameworks(self, ctx: Context) -> None:
         changed = self.cluster.changed_frameworks
-        self.cluster.changed_frameworks = {}
         for framework in changed:
-            self.extensions.emit("framework_changed", ctx, framework)
+            self.composition.emit("framework_changed", ctx, framework)
 
     def _wake_watchers(self, ctx: Context) -> None:
         if self.tables.changes.notes:

@@ -27,13 +27,13 @@ from ..protocol.ownership import LOCAL, id_key
 from ..protocol.senders import Sender
 from .access.auditor import AuditRelay
 from .actor import SECOND_US, Actor, Context, handles
-from .composition import marked
+from .composition import Composition, marked
+from .leader_state.change_log import ChangeLog
 from .leader_state.cluster_state import ClusterState
-from .leader_state.key_table import KeyFiles
+from .leader_state.master_process import MasterProcess
 from .leader_state.offer_table import OfferTable
 from .leader_state.registry_client import REGISTRY
-from .leader_state.secret_store import ClusterKeys
-from .leader_state.term_tables import Replies, TermFacts
+from .leader_state.term_tables import Replies, TermFacts, TermTables
 from .leader_term import PARTS, LeaderTerm
 from .live_settings import apply_settings
 from .scheduling import SchedulerCore
@@ -79,19 +79,18 @@ def _handled_by(*parts: Any) -> frozenset[type[Message]]:
 class Master(Actor):
     """The master actor. It must be named `master` and share its process with an actor named `registry`.
     `make_core` creates an empty scheduler core for each term.
-    `keeps_history`: the process also has the port `history`.
     `extensions`: the classes of the features' parts. Each term creates them in this order, with itself as argument."""
 
     def __init__(
         self,
         settings: MasterSettings,
         make_core: Callable[[], SchedulerCore],
-        keeps_history: bool = False,
+        process: MasterProcess | None = None,
         extensions: Sequence[Callable[[LeaderTerm], object]] = (),
     ) -> None:
         self._extensions = extensions
         self._leaders_messages = _handled_by(*PARTS, *extensions)
-        self._keeps_history = keeps_history
+        self.process = process or MasterProcess()
         self.settings = settings
         self.leadership: LeaderTerm | None = None
         """None unless this master is the leader."""
@@ -100,12 +99,6 @@ class Master(Actor):
         self.guards = {**Actor.guards, Sender.KEY_HOLDER: self.replies.key_holder}
         self._audit_relay = AuditRelay()
         self._make_core = make_core
-        self.cluster_keys: ClusterKeys = tuple
-        """The keys that encrypt secrets; set by whoever creates the master."""
-        self.key_files: Callable[[], KeyFiles] = KeyFiles
-        """Reads what the key directory holds for others; set likewise."""
-        self.page_url = ""
-        """Where browsers reach the masters, if this one serves HTTP; set likewise."""
         self._is_ask_scheduled = False
 
     # -- for tests and simulations. A master that does not lead has empty tables.
@@ -131,7 +124,7 @@ class Master(Actor):
     @property
     def cluster(self) -> ClusterState:
         if self.leadership is None:
-            return ClusterState(self.settings, self._make_core())
+            return ClusterState(self.settings, self._make_core(), MasterProcess(), Composition(), ChangeLog())
         return self.leadership.cluster
 
     @property
@@ -170,19 +163,9 @@ class Master(Actor):
         self._stop_loading(ctx)
         self._step_down(ctx, address(ctx.node, ctx.name), message.term)
         master_id = MasterId(f"{ctx.rng.getrandbits(64):016x}")
-        facts = TermFacts(
-            message.term,
-            message.cluster_id,
-            master_id,
-            id_key(ctx.rng),
-            message.ahead_us,
-            ctx.now_us,
-            self._keeps_history,
-        )
-        term = LeaderTerm(self.settings, facts, self._make_core(), self.replies, self._deposed, self._extensions)
-        term.cluster.secrets.keys = self.cluster_keys
-        term.cluster.keys.use_files(self.key_files())
-        term.logins.page_url = self.page_url
+        facts = TermFacts(message.term, message.cluster_id, master_id, id_key(ctx.rng), message.ahead_us, ctx.now_us)
+        tables = TermTables(self.settings, facts, self._make_core(), self.replies, self.process)
+        term = LeaderTerm(tables, self._deposed, self._extensions)
         self._loading = _Loading(ctx, term, message)
         self._load(ctx, self._loading)
 
@@ -256,7 +239,7 @@ class Master(Actor):
     def on_keys_changed(self, ctx: Context, _sender: Address, message: KeysChanged) -> None:
         if self.leadership is None:
             return
-        self.leadership.invitations.use_files(ctx, self.key_files())
+        self.leadership.invitations.use_files(ctx, self.process.key_files())
         if not message.only_authorized:
             self.leadership.frameworks.expect_reconnections(ctx)
             self.leadership.secrets.check_all(ctx)

@@ -190,7 +190,7 @@ class ComposingContainerizer:
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
         #: For the launches of unknown kinds. Exits are resent by the containerizers themselves.
-        self._reporter = ExitReporter(outlet, tuple)
+        self._reporter = ExitReporter(outlet, lambda: ())
         for kind, containerizer in self._by_kind.items():
             containerizer.start(_InnerOutlet(kind, outlet, self._on_reply))
 

@@ -94,5 +94,5 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Starts the ranks of a gang that are offered PMI; see `Program.wrapper`."""
     launches: bool = True
     """False if the containerizer only ends the containers of a stopped agent, whose settings are unknown."""
-    find_address: Callable[[], str] = str
+    find_address: Callable[[], str] = lambda: ""
     """Returns the host's address at which containers' private ports answer (network/host_address.py). May block."""

@@ -190,7 +190,7 @@ def _made(directory: int, name: str, *, is_file: bool) -> int:
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 
 
-def remove_tree(path: Path, stop: Callable[[], bool] = bool) -> bool:
+def remove_tree(path: Path, stop: Callable[[], bool] = lambda: False) -> bool:
     """Delete a sandbox or volume regardless of the permissions that its task set. Returns whether it is gone."""
     for _ in range(3):  # another task of the same user may still write there
         with suppress(OSError):
@@ -200,7 +200,7 @@ def remove_tree(path: Path, stop: Callable[[], bool] = bool) -> bool:
     return False
 
 
-def remove_all(path: Path, stop: Callable[[], bool] = bool) -> None:
+def remove_all(path: Path, stop: Callable[[], bool] = lambda: False) -> None:
     """Remove the file, link or tree `path`, if it exists. Raises OSError, after removing as much as possible. Leaves
     the rest of a tree once `stop` returns True, because each file can wait for a lock that a task holds."""
     if not os.path.lexists(path):

@@ -120,7 +120,7 @@ class ZmqTransport:
         self.node = Node(f"peer:{os.urandom(8).hex()}")
         self.key_watchers: list[Callable[[Keys], None]] = []
         """Are called with the new keys when the key directory has changed, before any link ends because of that."""
-        self.master_names: Callable[[], Collection[str]] = tuple
+        self.master_names: Callable[[], Collection[str]] = lambda: ()
         """On a master, returns the `host:port` of all masters. No agent may take one as its name."""
         self.claimed_s = 0.0
         """For how long a peer has kept refusing our node name, because another key's link holds it."""

@@ -56,9 +56,8 @@ class Auditor(TermPart):
         """(sender, operation) -> the digest of an unanswered order's text, and its line; oldest first."""
         self._writes: Counter[str] = Counter()
         self._count = 0
-        registry.audit_of = self._audit_of
 
-    def _audit_of(self, request: PendingRequest) -> AppendAudit | None:
+    def audit_of(self, request: PendingRequest) -> AppendAudit | None:
         known = self.open.get((request.sender, getattr(request.message, "operation_id", OperationId(""))))
         return AppendAudit(known[1].principal, (known[1],)) if known is not None and self._is_replicated else None
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import get_args
 
 import msgspec
@@ -71,10 +70,6 @@ class Authorizer(TermPart):
         self.access = tables.cluster.access
         self.registry = registry
         self.auditor = auditor
-        self.dispatch: Callable[[Context, Address, Message], None]
-        """Passes a message to its guard and handler; set once all parts of the term exist."""
-        self.on_change: Callable[[Context], None]
-        """Is called after each change of the table; also set then."""
         self._client = ""
         """The address of the HTTP client whose order is being dispatched."""
 
@@ -195,7 +190,7 @@ class Authorizer(TermPart):
         own = ctx.principal
         ctx.principal = principal
         try:
-            self.dispatch(ctx, sender, message)
+            self.composition.on_message(ctx, sender, message)
         finally:
             ctx.principal = own
 
@@ -205,7 +200,7 @@ class Authorizer(TermPart):
         if owner is not None:
             self._dispatch_as(ctx, sender, message, owner)
         elif isinstance(message, PollJobs):
-            self.dispatch(ctx, sender, message)
+            self.composition.on_message(ctx, sender, message)
         elif not isinstance(message, ReportWait):  # a repetition, from a scheduler that has been stopped since
             self.replies.refuse(ctx, sender, message, "failed-over", "No job is assigned to this scheduler", fatal=True)
 
@@ -225,7 +220,7 @@ class Authorizer(TermPart):
     def change_table(self, ctx: Context, record: AccessRecord) -> None:
         """Apply a committed table, and send it to the agents."""
         self.use_table(ctx, record)
-        self.on_change(ctx)
+        self.composition.emit("access_changed", ctx)
         connected = [agent for agent in self.cluster.agents.values() if agent.connected]
         for agent in connected[: MAX_PUSHED_BYTES // len(msgspec.msgpack.encode(record))]:
             agent.send_access(ctx, self.term.number, self.access)

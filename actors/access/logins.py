@@ -65,14 +65,15 @@ class _Unanswered(NamedTuple):
 class Logins(TermPart):
     """Keeps the HTTP secrets of `cluster.keys` equal to the registry's, and ends keys and secrets in time."""
 
-    def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
+    def __init__(
+        self, tables: TermTables, registry: RegistryClient, have_gateways_reached: Callable[[int], bool]
+    ) -> None:
         super().__init__(tables)
         self.table = tables.cluster.keys
         self.registry = registry
-        self.page_url = ""
+        self.page_url = tables.process.page_url
         """Where browsers reach the masters; empty if this master serves no HTTP."""
-        self.have_gateways_reached: Callable[[int], bool]
-        """Set once all parts of the term exist."""
+        self.have_gateways_reached = have_gateways_reached
         self._unanswered: deque[_Unanswered] = deque()
         self._published: tuple[HttpSecret, ...] = ()
 

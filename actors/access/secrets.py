@@ -18,7 +18,7 @@ from ...protocol.passed_variables import SECRET_LABEL, is_passed
 from ...protocol.senders import Sender
 from ...protocol.validation.secrets import secrets_error
 from ..actor import SECOND_US, Context, handles
-from ..composition import after_commit, after_refusal, recovers, timer
+from ..composition import after_commit, after_refusal, on_event, recovers, timer
 from ..leader_state.registry_client import Operation, RegistryClient, request_of
 from ..leader_state.term_tables import TermPart, TermTables
 
@@ -52,7 +52,6 @@ class Secrets(TermPart):
         self._passed: dict[str, dict[str, None]] = {}
         #: The paths of those that may have no job, each with the framework that has given them up, if any.
         self._unclaimed: dict[str, FrameworkId | None] = {}
-        registry.commit_listeners.append(self._note_release)
 
     @handles(PutSecret, RemoveSecret, sender=Sender.OWNER)
     def on_order(self, ctx: Context, sender: Address, message: PutSecret | RemoveSecret) -> None:
@@ -132,6 +131,7 @@ class Secrets(TermPart):
         if not self._passed[_name(record)]:
             del self._passed[_name(record)]
 
+    @on_event("committed")
     def _note_release(self, ctx: Context, command: Command, _records: ClusterRecords) -> None:
         """Have the next sweep look at the variables of a framework that is about to end, or to get other labels."""
         if not isinstance(command, RemoveFramework | UpdateFramework):

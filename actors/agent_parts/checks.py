@@ -13,7 +13,7 @@ from ...protocol.messages.values import READINESS, TCP, Check
 from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
 from ..actor import SECOND_US, Context, handles
-from ..composition import timer
+from ..composition import on_event, timer
 from ..task_ports import main_port, unchecked_port
 from .check_results import after_probe
 from .exec_sessions import ExecSessions
@@ -36,10 +36,13 @@ class Checks:
         self._kills = tasks.kills
         self._sessions = sessions
         self._workload = workload
-        tasks.check_listeners.append(self.start)
 
+    @on_event("task_running")
     def start(self, ctx: Context, run: TaskRun) -> None:
         """Start the checks of a running task, or resume them after a restart."""
+        if run.stream.checks is None or run.stream.state is not TaskState.RUNNING:
+            return
+
         principal = self._workload.frameworks[run.framework_id].info.principal
         team = self._workload.access.team_in_role(principal, run.role)
         launch = replace(self._sessions.launch_of(run), principal=principal, team_name=team)
@@ -49,7 +52,7 @@ class Checks:
             ctx.send(CHECKS, StartCheck(launch, run.pid, purpose, replace(check, delay_ms=delay_ms), is_for_clients))
 
         state = run.stream.checks
-        if state is not None and state.image_check is not None:
+        if state.image_check is not None:
             interval_ms = 0 if state.is_ready else min(START_INTERVAL_MS, state.image_check.interval_ms)
             ctx.send(CHECKS, StartCheck(launch, run.pid, READINESS, state.image_check, start_interval_ms=interval_ms))
 

@@ -34,7 +34,6 @@ from .exec_sessions import ExecSessions
 from .launches import CONTAINERIZER
 from .registration import Registration
 from .status_updates import StatusUpdates
-from .tasks import Tasks
 from .workload import TaskRun, Workload
 
 TEMPLATES = local("templates")
@@ -85,7 +84,6 @@ class Configuration:
         hostname: str,
         registration: Registration,
         reports: StatusUpdates,
-        tasks: Tasks,
         sessions: ExecSessions,
         workload: Workload,
     ) -> None:
@@ -100,7 +98,6 @@ class Configuration:
         self._is_polling = False
         #: The term and the round of the latest AskKnownPorts.
         self._answered_round = (0, 0)
-        tasks.configuration = self
 
     # -- before the launch ------------------------------------------------------------------------------------------
 

@@ -10,7 +10,7 @@ room, the task is reported as dropped, so that its job launches it again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -29,6 +29,7 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.senders import Sender
 from ..actor import Context, handles
+from ..composition import on_event
 from ..conditions import Conditions
 from ..settings import AgentSettings
 from .client_requests import SANDBOX
@@ -58,16 +59,16 @@ class DiskPressure:
         conditions: Conditions,
         on_removed: Callable[[Context, tuple[ContainerId, ...]], None],
         report_failure: Callable[[Context, ContainerFailed], None],
+        unfetched: Callable[[], tuple[ContainerId, ...]],
     ) -> None:
         #: The latest report. An empty `lacking` means that there is enough space.
         self.space = DiskSpace(0, 0)
-        self.unfetched: Callable[[], Iterable[ContainerId]] = tuple
-        """Set by the extension that knows which sandboxes hold the only copy of declared files."""
         self.low_bytes = settings.disk_low_bytes
         self._workload = workload
         self._conditions = conditions
         self._on_removed = on_removed
         self._report_failure = report_failure
+        self._unfetched = unfetched
         #: The order that the port has not answered yet.
         self._order: MakeRoom | None = None
         #: The container that is being terminated to free space.
@@ -125,7 +126,7 @@ class DiskPressure:
         return MakeRoom(self.space.free_bytes + self.space.missing_bytes)
 
     def _send(self, ctx: Context, order: MakeRoom) -> None:
-        self._order = replace(order, keep=self._workload.sandboxes_in_use(), unfetched=tuple(self.unfetched()))
+        self._order = replace(order, keep=self._workload.sandboxes_in_use(), unfetched=self._unfetched())
         ctx.send_at_once(SANDBOX, self._order)
 
     @handles(SandboxSizes, sender=Sender.PORT)
@@ -178,6 +179,7 @@ class DiskPressure:
         ctx.warn("biggest_writer_ended", container=name, text=text)
         ctx.send_at_once(CONTAINERIZER, KillContainer(name, 0, "disk", text))
 
+    @on_event("container_exited")
     def on_container_exited(self, _ctx: Context, exited: ContainerExited) -> None:
         """A task that has succeeded before its kill arrived keeps its sandbox, like any other finished task."""
         has_succeeded = exited.exit_status == 0 and not (exited.killed or exited.limitation)

@@ -47,7 +47,7 @@ from ...protocol.validation.container import runs_in_engine
 from ...protocol.validation.network import MAX_PORT
 from ...protocol.validation.templates import MAX_SIGNAL
 from ..actor import SECOND_US, Context, handles
-from ..composition import timer
+from ..composition import on_event, timer
 from ..settings import AgentSettings
 from ..task_ports import holds_port, inner_port, listed_ports
 from .exec_audit import ExecAudit
@@ -379,6 +379,7 @@ class ExecSessions:
             return with_mesos_environment(launch, self._settings.http_endpoint, name, entry.role, grace_ms)
         return launch
 
+    @on_event("container_exited")
     def on_container_exited(self, ctx: Context, exited: ContainerExited) -> None:
         """End the attachments and forwards to the container, each after its remaining output."""
         for name, session in list(self._running.items()):

@@ -21,7 +21,7 @@ from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.containers import Usage
 from ...protocol.task_state import IDLE_WARNING, TaskState
 from ..actor import SECOND_US, Context
-from ..composition import timer
+from ..composition import on_event, timer
 from .client_requests import ClientRequests
 from .gpu_use import MAX_AGE_US, GpuUse
 from .status_updates import StatusUpdates
@@ -84,12 +84,16 @@ class _Watch(msgspec.Struct):
 class IdleLimits:
     """Measures only while a task has an idle limit, and all containers at once."""
 
-    send_pong: Callable[[Context], None]
-    """Tells the leader of a change of `warned_tasks`."""
-
     def __init__(
-        self, reports: StatusUpdates, kills: TaskKills, requests: ClientRequests, gpu_use: GpuUse, workload: Workload
+        self,
+        reports: StatusUpdates,
+        kills: TaskKills,
+        requests: ClientRequests,
+        gpu_use: GpuUse,
+        workload: Workload,
+        send_pong: Callable[[Context], None],
     ) -> None:
+        self._send_pong = send_pong
         self._reports = reports
         self._kills = kills
         self._requests = requests
@@ -98,8 +102,12 @@ class IdleLimits:
         self._watches: dict[ContainerId, _Watch] = {}
         self._due_us: int | None = None
 
+    @on_event("task_running")
     def watch(self, ctx: Context, run: TaskRun) -> None:
         """Make sure that a task which has started, or was found running, is measured in time."""
+        if not run.task.idle_limit_ms:
+            return
+
         due_us = ctx.now_us + _interval_us(run)
         if self._due_us is None or due_us < self._due_us:
             self._due_us = due_us
@@ -141,7 +149,7 @@ class IdleLimits:
                 self._apply_limit(ctx, watch)
 
         if self.warned_tasks() != warned:
-            self.send_pong(ctx)
+            self._send_pong(ctx)
 
     def _members(self, run: TaskRun) -> Iterable[TaskRun]:
         group = self._workload.frameworks[run.framework_id].groups.get(run.task.group)

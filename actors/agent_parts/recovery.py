@@ -101,7 +101,7 @@ class Recovery:
             self._join_array(array)
             known += [(array, array.report(index)) for index in sorted(array.ends.keys() - array.open)]
         delete_ended(ctx, self._workload.ended.restore(known))
-        self._reports.extensions.emit("recovered", ctx, records)
+        self._reports.composition.emit("recovered", ctx, records)
         self.running = True
         self._ask(ctx)
 

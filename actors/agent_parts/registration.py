@@ -71,7 +71,10 @@ class Registration:
         settings: AgentSettings,
         streams: UpdateStreams,
         build_request: Callable[[Context, Registration], RegisterAgent],
-        abandoned_text: Callable[[], str] = str,
+        abandoned_text: Callable[[], str] = lambda: "",
+        is_unfit: Callable[[Context], bool] = lambda _ctx: False,
+        on_removed: Callable[[Context, str], None] | None = None,
+        masters: KnownMasters | None = None,
     ) -> None:
         self.identity = AgentIdentityRecord("")
         #: The newest term seen; orders of an older one are refused.
@@ -80,9 +83,9 @@ class Registration:
         self.node = Node("")
         self.connected = False
         self.is_searching = False
-        self.on_removed: Callable[[Context, str], None] = self.exit
+        self._on_removed = on_removed or self.exit
         """Is called with a master's words when that master refuses the key of this agent because it is gone."""
-        self.is_unfit: Callable[[Context], bool] = lambda _ctx: False
+        self._is_unfit = is_unfit
         """Whether the leader would only give this agent up again, so that the registration must wait."""
         #: The lease for new launches; None before the first registration.
         self.lease: Lease | None = None
@@ -91,7 +94,7 @@ class Registration:
         self._streams = streams
         self._build_request = build_request
         self._abandoned_text = abandoned_text
-        self._search = LeaderSearch(settings.masters)
+        self._search = LeaderSearch(masters or settings.masters)
         self._has_sent_request = False
         #: Number of the latest RegisterAgent. The reported state must not change until the reply: see on_registered.
         self.attempt = 0
@@ -109,10 +112,6 @@ class Registration:
 
     def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
         self._backoff_us = _backoff_of(settings)
-
-    def use_masters(self, masters: KnownMasters) -> None:
-        """Search among a list that follows the cluster, instead of that of the settings. Call it before the start."""
-        self._search = LeaderSearch(masters)
 
     @property
     def masters(self) -> KnownMasters:
@@ -213,7 +212,7 @@ class Registration:
     def _send_request(self, ctx: Context, term: Term = UNKNOWN_TERM) -> None:
         """Send a registration to the current candidate, adopting `term` if it is newer. Older leaders are ignored from
         then on: the reported state must stay accurate until the candidate receives it, however late."""
-        if self.is_unfit(ctx):
+        if self._is_unfit(ctx):
             self._has_sent_request = False
             ctx.set_timer(REGISTER_TIMER, UNFIT_POLL_US)
             return
@@ -325,7 +324,7 @@ class Registration:
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
         """Follow a redirect to the leader, exit if the refusal is permanent, or else retry later."""
         if message.reason == GONE:
-            self.on_removed(ctx, message.text)
+            self._on_removed(ctx, message.text)
         elif message.fatal or message.reason == "unauthorized":
             self.exit(ctx, message.text or message.reason)
         elif message.reason == OTHER_TERM:

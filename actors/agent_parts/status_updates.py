@@ -8,7 +8,6 @@ The instances of an array that start and finish between two batches share one re
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -27,7 +26,7 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ...protocol.validation.task_queue import indexes_error
 from ..actor import Context, handles
-from ..composition import Extensions, timer
+from ..composition import Composition, timer
 from ..settings import AgentSettings
 from ..task_history import with_killer
 from .arrays import Array, delete_ended, history_of
@@ -69,16 +68,13 @@ _SUCCESS = (TaskState.FINISHED, arrays.SUCCESS)
 class StatusUpdates:
     """Connects the agent's update streams to its store, its timers and its master."""
 
-    on_framework_left: Callable[[Context], None]
-    """Called when nothing of a removed framework runs here any more."""
-
     def __init__(
         self,
         settings: AgentSettings,
         registration: Registration,
         streams: UpdateStreams,
         workload: Workload,
-        extensions: Extensions,
+        composition: Composition,
     ) -> None:
         self._registration = registration
         self._workload = workload
@@ -98,7 +94,7 @@ class StatusUpdates:
         self.sent_end_reports = 0
         self._has_registered = False
         self.streams = streams
-        self.extensions = extensions
+        self.composition = composition
         #: Updates since the agent started, by state.
         self.counts: Counter[str] = Counter()
 
@@ -193,7 +189,7 @@ class StatusUpdates:
             stream.ended = run.report(whole=True)
 
         if run is not None:
-            self.extensions.emit("task_updated", ctx, run, status)
+            self.composition.emit("task_updated", ctx, run, status)
         if update is not None and run is not None and run.has_queue and status.state in _BATCHED:
             self._add_to_batch(ctx, stream, update)
             return
@@ -298,7 +294,7 @@ class StatusUpdates:
         self.counts[TaskState.RUNNING] += len(finished)
         self.counts[TaskState.FINISHED] += len(finished)
         array.save(ctx)
-        self.extensions.emit("array_finished", ctx, ended)
+        self.composition.emit("array_finished", ctx, ended)
         if self.streams.connected:
             indexes = arrays.ranges_of(run.index for run, _ in finished)
             ends = tuple([end for _, end in finished])
@@ -315,7 +311,7 @@ class StatusUpdates:
             left_us = framework.left_us or ctx.now_us
             text = "Its job has ended"
             self.streams.end_without_update(run.stream, TaskState.KILLED, left_us, Reason.FRAMEWORK_REMOVED, text)
-            self.extensions.emit("task_updated", ctx, run, outcome)
+            self.composition.emit("task_updated", ctx, run, outcome)
             self._forget_and_report(ctx, framework, run)
         elif run.array and run in self._started and (outcome.state, outcome.message) == _SUCCESS:
             del self._started[run]
@@ -401,7 +397,7 @@ class StatusUpdates:
             ctx.persist(framework.record_key, None)
             self._workload.owners.remember(ctx, framework.framework_id, framework.sandbox_info())
             if framework.leaving:
-                self.on_framework_left(ctx)
+                self.composition.emit("framework_left", ctx)
 
     def forget_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Discard the updates of a removed framework, and forget its ended tasks at once."""

@@ -187,7 +187,7 @@ class TaskKills:
     def on_shutdown_framework(self, ctx: Context, _sender: Address, message: ShutdownFramework) -> None:
         self.shut_down_framework(ctx, message.framework_id)
         if message.framework_id not in self._workload.frameworks:
-            self._reports.on_framework_left(ctx)
+            self._reports.composition.emit("framework_left", ctx)
 
     def shut_down_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Terminate all tasks and executors of a removed framework, and stop sending their updates."""

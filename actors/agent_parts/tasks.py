@@ -5,9 +5,7 @@ Source: Mesos src/slave/slave.cpp `runTask`; src/launcher/executor.cpp.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -40,8 +38,11 @@ from ..composition import timer
 from ..settings import AgentSettings
 from ..task_ports import unchecked_port
 from .agent_resources import AgentResources
+from .configuration import Configuration
+from .exec_sessions import ExecSessions
 from .executors import Executors
 from .file_syncs import FileSyncs, sync_output, unsynced_outcome
+from .health import Health
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -85,30 +86,8 @@ EVICTION_US = 60_000_000
 """A warned task that still runs this long after a drain's deadline has been spared."""
 
 
-class Configures(Protocol):
-    """What `Tasks` needs of configuration.py."""
-
-    def hold(self, ctx: Context, run: TaskRun, launch: LaunchContainer, group: Sequence[Task]) -> None: ...
-    def resume(self, ctx: Context, run: TaskRun) -> None: ...
-    def on_ended(self, ctx: Context, run: TaskRun, has_finished: bool) -> None: ...
-
-
-class CountsGpus(Protocol):
-    """What `Tasks` needs of actors/agent_parts/health.py."""
-
-    def after_count(self, ctx: Context, container_id: ContainerId, report: Callable[[Context], None]) -> None: ...
-    def excused(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> TaskOutcome: ...
-
-
 class Tasks:
     """The tasks of this agent."""
-
-    configuration: Configures
-    health: CountsGpus
-    warn: Callable[[Context, TaskRun], None]
-    """Sends a task its `warning`."""
-    watch_idleness: Callable[[Context, TaskRun], None]
-    """Starts to apply a running task's `idle_limit_ms`."""
 
     def __init__(
         self,
@@ -120,7 +99,14 @@ class Tasks:
         resources: AgentResources,
         queues: TaskQueues,
         syncs: FileSyncs,
+        health: Health,
+        sessions: ExecSessions,
+        configuration: Configuration,
     ) -> None:
+        self._composition = reports.composition
+        self._health = health
+        self._sessions = sessions
+        self.configuration = configuration
         self._syncs = syncs
         self._queues = queues
         self._resources = resources
@@ -132,10 +118,6 @@ class Tasks:
         self._workload = workload
         self._terminated: dict[ContainerId, ContainerExited] = {}
         self.kills = TaskKills(reports, executors, workload, queues)
-        #: Called with every exit of a container, possibly more than once.
-        self.exit_listeners: list[Callable[[Context, ContainerExited], None]] = []
-        #: Called when a command task with checks has started, or is found running after a restart.
-        self.check_listeners: list[Callable[[Context, TaskRun], None]] = []
 
     def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
         self._max_tasks = settings.max_tasks
@@ -325,7 +307,7 @@ class Tasks:
         if task.group:
             run.group_container = framework.runs.get(order.tasks[0].task_id, run).container_id
 
-        self._reports.extensions.emit("task_launched", ctx, run, order)
+        self._composition.emit("task_launched", ctx, run, order)
         run.gpus = choose_gpus(task.resources, self._workload, self._settings, self._resources.declared)
         is_on_disk = bool(recorded) and not run.gpus  # a queued task's record lacks its GPUs
         if not is_on_disk:
@@ -387,7 +369,7 @@ class Tasks:
         run.executor = executor
         executor.add_task(run)
         self._workload.add_run(framework, run)
-        self._reports.extensions.emit("task_launched", ctx, run, order)
+        self._composition.emit("task_launched", ctx, run, order)
         run.save(ctx)
         if not executor.is_fetching:
             self.start_time_limit(ctx, run)
@@ -431,11 +413,7 @@ class Tasks:
             self._report_start(ctx, run, image)
             self.start_time_limit(ctx, run)
 
-        if run.task.idle_limit_ms:
-            self.watch_idleness(ctx, run)
-        if run.stream.checks is not None and run.stream.state is TaskState.RUNNING:
-            for listener in self.check_listeners:
-                listener(ctx, run)
+        self._composition.emit("task_running", ctx, run)
 
     def _report_start(self, ctx: Context, run: TaskRun, image: ImageFacts | None) -> None:
         task = run.task
@@ -484,8 +462,8 @@ class Tasks:
             is_due = warning is not None and message.left_ms <= warning.before_ms
             if is_due and run.stream.state is TaskState.RUNNING and ctx.now_us >= run.evicted_until_us:
                 run.evicted_until_us = ctx.now_us + message.left_ms * 1_000 + EVICTION_US
-                self.warn(ctx, run)
-        self._reports.extensions.emit("vacating", ctx, message)
+                self._sessions.warn(ctx, run)
+        self._composition.emit("vacating", ctx, message)
 
     @timer(COMPLETION_TIMER)
     def on_completion_timer(self, ctx: Context, name: str) -> None:
@@ -495,7 +473,7 @@ class Tasks:
             return
         if run.task.warning is not None and not run.is_warned:
             run.is_warned = True
-            self.warn(ctx, run)
+            self._sessions.warn(ctx, run)
             self.start_time_limit(ctx, run)
             return
 
@@ -540,15 +518,14 @@ class Tasks:
         elif not (message.exit_status or message.signal or message.killed):
             self._apply_exit(ctx, message)
         else:
-            self.health.after_count(ctx, message.container_id, partial(self._apply_exit, message=message))
+            self._health.after_count(ctx, message.container_id, partial(self._apply_exit, message=message))
 
     @timer(TERMINATED_TIMER)
     def on_terminated_timer(self, ctx: Context, container_id: str) -> None:
         self._apply_exit(ctx, self._terminated.pop(ContainerId(container_id)))
 
     def _apply_exit(self, ctx: Context, message: ContainerExited) -> None:
-        for listener in self.exit_listeners:
-            listener(ctx, message)
+        self._composition.emit("container_exited", ctx, message)
 
         entry = self._workload.containers.get(message.container_id)
         if entry is None:
@@ -577,7 +554,7 @@ class Tasks:
             if outcome.state is TaskState.FINISHED and not message.has_left_nothing:
                 self._finish_after_sync(ctx, entry, outcome)
             else:
-                self._end(ctx, entry, self.health.excused(ctx, entry, outcome))
+                self._end(ctx, entry, self._health.excused(ctx, entry, outcome))
 
     def _finish_after_sync(self, ctx: Context, run: TaskRun, success: TaskOutcome) -> None:
         def finish(ctx: Context, error: str) -> None:

@@ -435,7 +435,7 @@ class HostedFramework(msgspec.Struct, eq=False):
 class Workload:
     """All frameworks on this agent. `containers` holds the command tasks and executors not yet known to have ended."""
 
-    def __init__(self, max_completed_tasks: int) -> None:
+    def __init__(self, max_completed_tasks: int, gc_delay_ms: int = 0) -> None:
         #: As `GpusCounted.present`. Empty unless the agent watches GPUs that it gives out by name alone.
         self.present_gpus: dict[str, str] = {}
         self.frameworks: dict[FrameworkId, HostedFramework] = {}
@@ -452,7 +452,7 @@ class Workload:
         self.former_frameworks: dict[FrameworkId, FrameworkInfo] = {}
         self.access = Access()
         self.owners = SandboxOwners()
-        self.counters = Counters()
+        self.counters = Counters(executor_directory_max_allowed_age_secs=gc_delay_ms / 1_000)
         #: Whether an ephemeral agent has got a notice.
         self.is_host_ending = False
         self.has_got_sigterm = False

@@ -100,7 +100,8 @@ class FrameworkActor(CallbackActor):
         self.offers = OfferBook(link, self.requests, self.known)
         self.subscription = Subscription(link, self.roles, masters)
         self.absence = Absence(link, self.subscription, self.known, self._end)
-        self._parts = Composition(
+        self._parts = Composition()
+        self._parts.add(
             (self, self.requests, self.known, self.known.gangs, self.offers, self.subscription, self.absence),
             {**self.guards, Sender.LEADER: self._from_leader, Sender.ASKED: anybody},
         )

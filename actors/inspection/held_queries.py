@@ -14,7 +14,7 @@ from ...protocol.fair_bounds import is_full_for
 from ...protocol.ids import Address, FrameworkId, Node, node_of
 from ...protocol.messages.questions import CONDITIONS, MAX_HOLD_MS, Query, QueryResult, Refused
 from ..actor import Context
-from ..composition import timer
+from ..composition import on_event, timer
 from ..leader_state.term_tables import TermPart, TermTables
 from .forecast_queries import Answer, ForecastQueries
 
@@ -44,8 +44,8 @@ class HeldQueries(TermPart):
         self._count = 0
         self.due: dict[FrameworkId, None] = {}
         """The awaited frameworks whose state has changed in this turn; see `answer_due`."""
-        self.cluster.on_framework_state = self._note
 
+    @on_event("framework_state_changed")
     def _note(self, framework_id: FrameworkId) -> None:
         if framework_id in self._numbers:
             self.due[framework_id] = None

@@ -110,7 +110,8 @@ class View(msgspec.Struct, frozen=True):
         return not self.cluster.agents and not self.possible_hosts()
 
 
-Sources = dict[str, tuple[Callable[[View, Mapping[str, str], Any], Iterable[Candidate]], Callable[[str], Any]]]
+Source = tuple[Callable[[View, Mapping[str, str], Any], Iterable[Candidate]], Callable[[str], Any]]
+Sources = dict[str, Source]
 
 
 def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:

@@ -8,7 +8,7 @@ everything else at once. `consistency.py` checks both.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import TypeVar
 
 from ...protocol.access import Access
@@ -42,6 +42,7 @@ from ...protocol.priorities import EXCLUSIVE_LABEL, REVOCABLE_LABEL, min_tasks_o
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.task_state import TERMINAL, Reason, TaskState
 from ...protocol.validation.hosts import canonical, machine_ids
+from ..composition import Composition
 from ..scheduling import Preferences, SchedulerCore
 from ..settings import MasterSettings
 from ..task_history import note
@@ -61,6 +62,7 @@ from .entries import (
 from .framework_index import FrameworkIndex
 from .host_kinds import HostKinds
 from .key_table import KeyTable
+from .master_process import MasterProcess
 from .secret_store import SecretStore
 from .suspects import Suspect
 from .time_limits import TimeLimitTable
@@ -125,10 +127,18 @@ class UnreachableTasks:
 class ClusterState:
     """The tables described in the module docstring. Every lookup is a dictionary lookup."""
 
-    def __init__(self, settings: MasterSettings, scheduling: SchedulerCore, changes: ChangeLog | None = None) -> None:
+    def __init__(
+        self,
+        settings: MasterSettings,
+        scheduling: SchedulerCore,
+        process: MasterProcess,
+        composition: Composition,
+        changes: ChangeLog,
+    ) -> None:
         self.settings = settings
         self.scheduling = scheduling
-        self.changes = changes or ChangeLog()
+        self.changes = changes
+        self.composition = composition
         self.agents: dict[AgentId, AgentEntry] = {}
         self.host_kinds = HostKinds()
         #: unreachable and gone agents
@@ -153,12 +163,8 @@ class ClusterState:
         self.recalling: dict[AgentId, int] = {}
         #: agent -> the removed frameworks whose tasks still use their grace periods there
         self.stopping: dict[AgentId, set[FrameworkId]] = {}
-        self.on_framework_state: Callable[[FrameworkId], None] = lambda _framework_id: None
-        """Is told of each framework that may have connected, left, ended, or stopped its last task."""
         #: the submitted services
         self.services: set[FrameworkId] = set()
-        self.on_copy_ended: Callable[[TaskEntry], None] = lambda _task: None
-        """Is told of each task of `services` that has ended, before its resources are freed."""
         #: agent -> its tasks that say they are exclusive
         self.exclusive_tasks: dict[AgentId, dict[TaskEntry, None]] = {}
         #: the frameworks that have subscribed, ended, or been woken by this handler, for the event `framework_changed`
@@ -177,8 +183,8 @@ class ClusterState:
         #: principal -> the duration of the longest task that it has finished; the latest to finish one is last
         self.longest_runs_us: dict[str, int] = {}
         self.audit = AuditLog()
-        self.secrets = SecretStore(tuple)
-        self.keys = KeyTable()
+        self.secrets = SecretStore(process.cluster_keys)
+        self.keys = KeyTable(process.key_files())
         self.weights: dict[Role, int] = {}
         self.quotas: dict[Role, Quota] = {}
         self.time_limits = TimeLimitTable(self.agents)
@@ -493,7 +499,7 @@ class ClusterState:
         entry.is_dormant = False
         entry.mail = ()
         self.changes.note(("framework", entry.framework_id))
-        self.on_framework_state(entry.framework_id)
+        self.composition.emit("framework_state_changed", entry.framework_id)
 
     def wake(self, entry: FrameworkEntry) -> None:
         """Ask for the job's scheduler, if the job is dormant."""
@@ -519,7 +525,7 @@ class ClusterState:
         """Remove and return an agent's entry in `stopping`."""
         stopping = self.stopping.pop(agent_id, set())
         for framework_id in sorted(stopping):
-            self.on_framework_state(framework_id)
+            self.composition.emit("framework_state_changed", framework_id)
         return stopping
 
     def agents_of(self, entry: FrameworkEntry) -> list[AgentEntry]:
@@ -590,7 +596,7 @@ class ClusterState:
         if EXCLUSIVE_LABEL in task.summary.labels:
             self.exclusive_tasks.setdefault(agent.agent_id, {})[task] = None
         if task.framework_id in self.services and task.state in TERMINAL:
-            self.on_copy_ended(task)
+            self.composition.emit("copy_ended", task)
 
         agent.revision += 1
         self.changes.note(task)
@@ -624,7 +630,7 @@ class ClusterState:
 
         if isinstance(holder, TaskEntry):
             if framework in self.services and holder.state in TERMINAL:
-                self.on_copy_ended(holder)
+                self.composition.emit("copy_ended", holder)
             resources = holder.resources
             if holder.queue:
                 successor = holder.pass_on(self.agents.get(agent))

@@ -27,12 +27,12 @@ class KeyFiles(NamedTuple):
 class KeyTable:
     """Records are kept by their `key_id`."""
 
-    def __init__(self) -> None:
+    def __init__(self, files: KeyFiles) -> None:
         self.keys: dict[str, KeyRecord] = {}
         self.invitations: dict[str, InvitationRecord] = {}
         self.retired: set[str] = set()
         """The keys of gone agents, also before the registry has retired them. They register no agent."""
-        self.files = KeyFiles()
+        self.files = files
         self.secrets: dict[str, HttpSecretRecord] = {}
         self._banned: set[str] = set()
 

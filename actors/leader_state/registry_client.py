@@ -17,7 +17,6 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.registry import (
     AgentRecord,
     AppendAudit,
-    ClusterRecords,
     CollectRecords,
     Command,
     Committed,
@@ -34,7 +33,7 @@ from ...protocol.messages.scheduler import OperationResult, Teardown
 from ...protocol.ownership import LOCAL, TRUSTED
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
-from ..composition import Composition, after_commit, timer
+from ..composition import after_commit, timer
 from ..metrics.series import Histogram
 from ..settings import MasterSettings
 from .term_tables import TermPart, TermTables
@@ -193,7 +192,12 @@ class Pending:
 class RegistryClient(TermPart):
     """Pending proposals, and the requests that wait for each."""
 
-    def __init__(self, tables: TermTables, deposed: Callable[[Context, ProposalRefused], None]) -> None:
+    def __init__(
+        self,
+        tables: TermTables,
+        deposed: Callable[[Context, ProposalRefused], None],
+        audit_of: Callable[[PendingRequest], AppendAudit | None],
+    ) -> None:
         super().__init__(tables)
         self.pending = Pending(tables.settings.max_pending_operations, PROPOSAL_DEADLINE_US)
         self.commit_times_ms: deque[float] = deque(maxlen=MAX_SAMPLES)
@@ -202,12 +206,8 @@ class RegistryClient(TermPart):
         """The registry's size at this term's latest commit; 0 before the first."""
         self.proposals = 0
         """The number of proposals so far, used in their ids."""
-        self.steps: Composition
-        """The handlers of commits and refusals; set once all parts of the term exist."""
-        self.commit_listeners: list[Callable[[Context, Command, ClusterRecords], None]] = []
-        """Called with each committed command and the records that it changed."""
-        self.audit_of: Callable[[PendingRequest], AppendAudit | None] = lambda _: None
-        """Returns the audit line of a request that is an order; set by the auditor."""
+        self._audit_of = audit_of
+        """Returns the audit line of a request that is an order."""
         self._deposed = deposed
 
     def use_settings(self, _ctx: Context, settings: MasterSettings) -> None:
@@ -238,7 +238,7 @@ class RegistryClient(TermPart):
                 return False
             operation.request_id = request_id
             operation.proposed_us = ctx.now_us
-            operation.audit = None if request is None else self.audit_of(request)
+            operation.audit = None if request is None else self._audit_of(request)
             self._send_proposal(ctx, operation)
             self.timers.arm(ctx, "proposals", self.pending.deadline_us)
         if request is not None:
@@ -247,7 +247,7 @@ class RegistryClient(TermPart):
 
     def removal_of(self, ctx: Context, framework_id: FrameworkId, outcome: str) -> RemoveFramework:
         """Return the command that ends a framework now."""
-        return RemoveFramework(framework_id, ctx.now_us, outcome, awaits_history=self.term.keeps_history)
+        return RemoveFramework(framework_id, ctx.now_us, outcome, awaits_history=self.process.keeps_history)
 
     def _send_proposal(self, ctx: Context, operation: Operation) -> None:
         message = Propose(
@@ -277,9 +277,8 @@ class RegistryClient(TermPart):
         if operation is not None:
             self.commit_times_ms.append((ctx.now_us - operation.proposed_us) / 1_000)
             self.commit_durations.add((ctx.now_us - operation.proposed_us) / SECOND_US)
-            for listener in self.commit_listeners:
-                listener(ctx, operation.command, message.records)
-            self.steps.commits[type(operation.command)](ctx, operation, message)
+            self.composition.emit("committed", ctx, operation.command, message.records)
+            self.composition.commits[type(operation.command)](ctx, operation, message)
 
     @handles(ProposalRefused, sender=Sender.PORT)
     def on_proposal_refused(self, ctx: Context, _sender: Address, message: ProposalRefused) -> None:
@@ -291,7 +290,7 @@ class RegistryClient(TermPart):
         if message.reason in ("not-leading", "stale-term"):
             self._deposed(ctx, message)
         ctx.warn("proposal_refused", command=type(operation.command).__name__, reason=message.reason, text=message.text)
-        step = self.steps.refusals.get(type(operation.command))
+        step = self.composition.refusals.get(type(operation.command))
         if step is None or not step(ctx, operation, message):
             self.answer_refused(ctx, operation, message.reason, message.text)
 

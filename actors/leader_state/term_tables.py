@@ -11,6 +11,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
 from ...protocol.ownership import TRUSTED
 from ..actor import Context
+from ..composition import Composition, Extensions
 from ..scheduling import OfferBackoff, SchedulerCore
 from ..settings import MasterSettings
 from .change_log import ChangeLog
@@ -18,6 +19,7 @@ from .cluster_state import ClusterState
 from .event_journal import EventJournal
 from .failure_detector import FailureDetector
 from .lag import Lag
+from .master_process import MasterProcess
 from .offer_table import OfferTable
 from .timers import Timers
 
@@ -60,23 +62,31 @@ class TermFacts(msgspec.Struct, frozen=True):
     """How far our clock is ahead of the last leader's."""
     since_us: int = 0
     """When the term began, by our clock."""
-    keeps_history: bool = False
-    """Whether the master's process has a history port."""
 
 
 class TermTables:
     """The shared tables, initially empty."""
 
-    def __init__(self, settings: MasterSettings, term: TermFacts, scheduling: SchedulerCore, replies: Replies) -> None:
+    def __init__(
+        self,
+        settings: MasterSettings,
+        term: TermFacts,
+        scheduling: SchedulerCore,
+        replies: Replies,
+        process: MasterProcess,
+    ) -> None:
         self.settings = settings
         self.term = term
         self.scheduling = scheduling
         self.replies = replies
+        self.process = process
+        self.composition = Composition()
+        self.extensions = Extensions()
         self.timers = Timers()
         self.valid: defaultdict[type[Message], int] = defaultdict(int)
         """The numbers of accepted messages of the types in RELAY_METRICS."""
         self.changes = ChangeLog()
-        self.cluster = ClusterState(settings, scheduling, self.changes)
+        self.cluster = ClusterState(settings, scheduling, process, self.composition, self.changes)
         self.outstanding = OfferTable(settings.offer_timeout_ms * 1_000, term.master_id, self.changes)
         self.backoff = OfferBackoff()
         self.liveness = FailureDetector(settings.max_missed_pings)
@@ -105,3 +115,6 @@ class TermPart:
         self.journal = tables.journal
         self.timers = tables.timers
         self.replies = tables.replies
+        self.process = tables.process
+        self.composition = tables.composition
+        self.extensions = tables.extensions

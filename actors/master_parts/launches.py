@@ -12,7 +12,7 @@ Source: Mesos src/master/master.cpp `accept`, `_accept`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -166,8 +166,6 @@ class Launches(TermPart):
         self.operations = operations
         self.job_keys = job_keys
         self.limits = offers.limits
-        self.on_tasks: Callable[[Context], None] = lambda _ctx: None
-        """Called when tasks are sent to an agent."""
 
     @handles(Accept, sender=Sender.FRAMEWORK)
     def on_accept(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> None:
@@ -279,7 +277,7 @@ class Launches(TermPart):
         first = offers[0]
         resources = first.resources if len(offers) == 1 else total(offer.resources for offer in offers)
         grant = _Grant(self.cluster.agents[first.agent_id], first.role, resources, resources)
-        if self.term.keeps_history:
+        if self.process.keeps_history:
             offered_us = taken[0].expires_us - self.outstanding.timeout_us
             grant.origin = _launch_origin(ctx, framework, first.offer_id, offered_us)
         return grant
@@ -605,7 +603,7 @@ class Launches(TermPart):
         if grant.array is not None and len(tasks) == len(grant.array.tasks):
             grant.queued_indexes = self._queue_array(framework, grant, grant.array)
 
-        self.on_tasks(ctx)
+        self.composition.emit("tasks_added", ctx)
         if not framework.is_on_every_host:
             agent.launched_us = ctx.now_us
         order = RunTasks(

@@ -7,7 +7,7 @@ Source: Mesos src/master/master.cpp `offer`, `decline`, `revive`, `suppress`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from itertools import islice
 
@@ -19,14 +19,14 @@ from ...protocol.ids import Address, FrameworkId, OfferId, Principal, Role
 from ...protocol.messages import scheduler
 from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_FEW
 from ...protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
-from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, KeptRoom, Offer
+from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, Offer
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.resources.ranges import Ranges, subtract
 from ...protocol.senders import Sender
 from ...protocol.validation import rules as validation
 from ..access.principal_limits import PrincipalLimits, reserve_demand_room
 from ..actor import Context, handles
-from ..composition import timer
+from ..composition import on_event, timer
 from ..constraints import parse_constraint
 from ..leader_state.entries import AgentEntry, FrameworkEntry
 from ..leader_state.offer_table import Outstanding
@@ -79,9 +79,6 @@ class Offers(TermPart):
         super().__init__(tables)
         self.sessions = sessions
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
-        self.before_allocation: Callable[[Context], None] = lambda _ctx: None
-        self.on_kept_rooms: Callable[[FrameworkEntry, Sequence[KeptRoom]], None] = lambda _service, _rooms: None
-        self.allocation_listeners: list[Callable[[Context], None]] = []
         #: offers to frameworks that had not answered any offer, in the order in which they are checked
         self._first_offers: deque[OfferId] = deque(maxlen=MAX_FIRST_OFFERS)
         #: the unanswered offers that this round of checks has not reached, and the frameworks checked in this batch
@@ -164,6 +161,7 @@ class Offers(TermPart):
             forbidden = [entry.offer.offer_id for entry in entries if entry.offer.role not in roles]
             self.rescind(ctx, forbidden, "quota")
 
+    @on_event("access_changed")
     def apply_access(self, ctx: Context) -> None:
         """Apply a new access table to the roles of the active frameworks."""
         for framework in self.cluster.frameworks.values():
@@ -221,7 +219,7 @@ class Offers(TermPart):
         """Make the offers that the previous turn's changes allow."""
         self.cluster.flush()
         if self._may_offer(ctx):
-            self.before_allocation(ctx)
+            self.composition.emit("allocating", ctx)
             self._send_offers(ctx, self.scheduling.allocate(ctx.now_us, ctx.rng))
 
     def _may_offer(self, ctx: Context) -> bool:
@@ -244,7 +242,7 @@ class Offers(TermPart):
         self.timers.arm(ctx, "batch", self.settings.allocation_interval_ms * 1_000)
         self.cluster.flush()
         if self._may_offer(ctx):
-            self.before_allocation(ctx)
+            self.composition.emit("allocating", ctx)
             self._send_offers(ctx, self.scheduling.allocate_all(ctx.now_us, ctx.rng))
         self.schedule_preemption(ctx)
 
@@ -279,8 +277,7 @@ class Offers(TermPart):
                 self.rescind(ctx, [offer.offer_id for offers in by_framework.values() for offer in offers], "timed-out")
                 self.schedule_allocation(ctx)
 
-        for listener in self.allocation_listeners:
-            listener(ctx)
+        self.composition.emit("allocated", ctx)
 
         # No message announces the end of a filter.
         expiry_us = self.scheduling.next_expiry_us()
@@ -644,7 +641,7 @@ class Offers(TermPart):
             return
 
         if framework.framework_id in self.cluster.services:
-            self.on_kept_rooms(framework, message.kept_rooms)
+            self.composition.emit("rooms_declared", ctx, framework, message.kept_rooms)
         problem = self.set_demand(ctx, framework, demands)
         if problem:
             self.replies.refuse(ctx, framework.address, message, "full", problem)

@@ -14,7 +14,7 @@ from ..access.authorizer import is_control, is_open_to_leaver, is_read
 from ..access.principal_limits import frameworks_of_team
 from ..access.visibility import Viewer
 from ..actor import Context, handles
-from ..composition import after_commit, recovers
+from ..composition import after_commit, recovers, register
 from ..conditions import Conditions
 from ..inspection import queries
 from ..inspection.forecast_queries import ForecastQueries
@@ -51,11 +51,16 @@ class Operators(TermPart):
         self.forecast_queries = ForecastQueries(tables, self._answer)
         self.forecasts = self.forecast_queries.forecasts
         self.held = HeldQueries(tables, self._answer, self.forecast_queries)
-        #: The queries. A feature may add some as `FEATURE/NAME`, which read their `match` themselves.
         self.sources = dict(explanations.SOURCES)
-        #: A query's name -> a feature's function that gets the query first, and returns whether it will answer.
         self.takers: dict[str, Callable[[Context, Address, Query], bool]] = {}
-        self.supply: HostSupply | None = None
+
+    def add_query(self, name: str, source: queries.Source) -> None:
+        """Answer a further query. A feature calls its own `FEATURE/NAME`, and reads their `match` itself."""
+        register(self.sources, name, source)
+
+    def add_taker(self, name: str, taker: Callable[[Context, Address, Query], bool]) -> None:
+        """Show each query of this name to `taker` first, which returns whether it will answer."""
+        register(self.takers, name, taker)
 
     @handles(SetRoleWeight, sender=Sender.OPERATOR)
     def on_set_role_weight(self, ctx: Context, sender: Address, message: SetRoleWeight) -> None:
@@ -190,7 +195,7 @@ class Operators(TermPart):
             self.forecasts,
             self.conditions.all,
             elected_us=self.term.since_us,
-            supply=self.supply,
+            supply=self.extensions.find(HostSupply),
             outage_until_us=self.failures.outage_until_us,
             wall_clock=ctx.wall_clock(),
             behind_since_us=self.lag.lasting_since_us(ctx),

@@ -8,7 +8,7 @@ out nothing that follows a lost operation. Source: Mesos src/master/master.cpp `
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 from msgspec.structs import replace
@@ -157,8 +157,6 @@ class ResourceOperations(TermPart):
         self.offers = offers
         #: the agents with operations that are pending or not acknowledged
         self._open: dict[AgentEntry, Ledger] = {}
-        self.on_moves: Callable[[Context, AgentEntry], None] = lambda _ctx, _agent: None
-        """Called when an agent that takes part in moves has registered, or has confirmed an operation."""
 
     # -- frameworks
 
@@ -434,7 +432,7 @@ class ResourceOperations(TermPart):
         if ledger is not None and version in ledger.pending:
             self._confirm(ctx, ledger, version)
             if ledger.moves:
-                self.on_moves(ctx, agent)
+                self.composition.emit("moves_changed", ctx, agent)
             self.cluster.changes.note(("agent", agent.agent_id))
 
     def _confirm(self, ctx: Context, ledger: Ledger, version: str) -> None:
@@ -467,7 +465,7 @@ class ResourceOperations(TermPart):
         told = ledger.finished
         ledger.set(state.total, state.version, state.moves[:MAX_MOVES])
         if ledger.moves:
-            self.on_moves(ctx, agent)
+            self.composition.emit("moves_changed", ctx, agent)
         ledger.finished = {status.version: status for status in state.finished}
         for status in state.finished:
             if status.version not in told:

@@ -6,7 +6,6 @@ A framework's messages about tasks must not overtake their launch, which is proc
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable
 from typing import Any
 
 import msgspec
@@ -170,8 +169,6 @@ class Sessions(TermPart):
         self.postponed = Postponed()
         self.catching_up = FrameworkId("")
         """The framework whose postponed message is being handled."""
-        self.dispatch: Callable[[Context, Address, Message], None]
-        """Handles a postponed message; set once all parts of the term exist."""
 
     def subscribed(self, ctx: Context, sender: Address, message: Any) -> FrameworkEntry | None:
         """Return the message's framework, if that subscribed from `sender`; otherwise send a refusal. (An
@@ -246,7 +243,7 @@ class Sessions(TermPart):
                 return
             self.catching_up, message = found
             framework = self.cluster.frameworks[self.catching_up]
-            self.dispatch(ctx, framework.address, message)
+            self.composition.on_message(ctx, framework.address, message)
             self.catching_up = FrameworkId("")
             if isinstance(message, Accept | Decline):
                 break

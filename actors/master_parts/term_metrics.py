@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from heapq import nsmallest
 from typing import Protocol, runtime_checkable
 
@@ -33,6 +33,12 @@ class Timed(Protocol):
     run_durations: Histogram
 
 
+class Meter(Protocol):
+    """An extension that counts more (features/gateway/metrics/metered_master.py)."""
+
+    def measure(self, ctx: Context) -> tuple[Metrics, FrameworkCounts]: ...
+
+
 class TermMetrics(TermPart):
     """Answers MeasureTerm."""
 
@@ -41,8 +47,6 @@ class TermMetrics(TermPart):
         self._registry = registry
         self._valid = tables.valid
         self._term = tables.term.number
-        self.measure_more: Callable[[Context], tuple[Metrics, FrameworkCounts]] = lambda _ctx: ({}, ())
-        """Set by a master that counts more (features/gateway/metrics/metered_master.py)."""
         self.received: defaultdict[type[Message], int] = defaultdict(int)
         """The number of messages of each type, including refused ones."""
 
@@ -52,7 +56,8 @@ class TermMetrics(TermPart):
         for name, kind in RELAY_METRICS.items():
             found[f"master/valid_{name}"] = float(self._valid[kind])
             found[f"master/invalid_{name}"] = float(self.received[kind] - self._valid[kind])
-        more, frameworks = self.measure_more(ctx)
+        meter = self.extensions.find(Meter)
+        more, frameworks = ({}, ()) if meter is None else meter.measure(ctx)
         found |= self._of_registry() | self._of_allocator() | more
         ctx.send(sender, TermMeasured(message.operation_id, tuple(found.items()), frameworks))
 

@@ -22,7 +22,7 @@ from ...protocol.resources.details import NO_DETAILS
 from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
 from ..actor import SECOND_US, Context, handles
-from ..composition import timer
+from ..composition import on_event, timer
 from ..leader_state.entries import AgentEntry, TaskEntry, users_of
 from ..leader_state.move_rules import MoveEnd, Peer, is_held, next_step, peer_of
 from ..leader_state.term_tables import TermPart, TermTables
@@ -57,16 +57,22 @@ class _Watch(msgspec.Struct):
 class VolumeMoves(TermPart):
     """A periodic pass compares the records of the agents. It runs only while an agent has one."""
 
-    def __init__(self, tables: TermTables, operations: ResourceOperations, kills: Kills) -> None:
+    def __init__(
+        self,
+        tables: TermTables,
+        operations: ResourceOperations,
+        kills: Kills,
+        on_rooms: Callable[[Context, FrameworkId, Sequence[KeptRoom]], None],
+    ) -> None:
         super().__init__(tables)
         self.operations = operations
         self.kills = kills
         #: each agent that takes part in moves -> their ids
         self._watches: dict[AgentEntry, dict[str, _Watch]] = {}
         self._rooms: dict[FrameworkId, list[KeptRoom]] = {}
-        self.on_rooms: Callable[[Context, FrameworkId, Sequence[KeptRoom]], None] = lambda _ctx, _service, _rooms: None
-        operations.on_moves = self._wake
+        self._on_rooms = on_rooms
 
+    @on_event("moves_changed")
     def _wake(self, ctx: Context, agent: AgentEntry) -> None:
         self._watches.setdefault(agent, {})
         self.timers.reset(ctx, TIMER, 0)
@@ -235,7 +241,7 @@ class VolumeMoves(TermPart):
 
         for framework_id in self._rooms | rooms:
             if rooms.get(framework_id) != self._rooms.get(framework_id):
-                self.on_rooms(ctx, framework_id, rooms.get(framework_id, ()))
+                self._on_rooms(ctx, framework_id, rooms.get(framework_id, ()))
         self._rooms = rooms
 
     def _advance(self, ctx: Context, agent: AgentEntry, move: VolumeMove, watch: _Watch) -> None:

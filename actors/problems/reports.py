@@ -14,9 +14,9 @@ from ..leader_state.term_tables import TermPart, TermTables
 class ProgressReports(TermPart):
     """Keeps the latest report of each job in memory. Only that of a dormant job outlives the leader."""
 
-    def __init__(self, tables: TermTables) -> None:
+    def __init__(self, tables: TermTables, on_stored: Callable[[FrameworkEntry], None]) -> None:
         super().__init__(tables)
-        self.on_stored: Callable[[FrameworkEntry], None] = lambda _job: None
+        self._on_stored = on_stored
 
     @handles(ReportProgress, sender=Sender.FRAMEWORK)
     def on_report(self, ctx: Context, framework: FrameworkEntry, message: ReportProgress) -> None:
@@ -37,7 +37,7 @@ class ProgressReports(TermPart):
         framework.progress = new
         framework.faults_since_us = {fault.kind: before.get(fault.kind, ctx.now_us) for fault in new.faults}
         self.cluster.changes.note(("framework", framework.framework_id))
-        self.on_stored(framework)
+        self._on_stored(framework)
 
 
 def _change(old: Progress, new: Progress) -> str:

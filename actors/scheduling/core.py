@@ -23,6 +23,7 @@ from ...protocol.resources.bundle import Attributes, Resources
 from ...protocol.resources.ranges import Ranges
 from .elastic import count_elastic_work
 from .explanations import Explainer
+from .facts import HostFacts
 from .forecast import Forecaster
 from .host import Claim, Host
 from .offers import run
@@ -387,6 +388,10 @@ class SchedulerCore:
         tree.set_weight(role, weight_milli)
         if role in tree.roles:
             self.state.update_share_roles(tree.jobs_within(tree.roles[role]))
+
+    def use_facts(self, facts: HostFacts) -> None:
+        """Ask `facts` about hosts and tasks. They read tables that contain this core, so they are made after it."""
+        self.state.facts = facts
 
     def apply_access(self) -> None:
         """Take note of a new access table."""

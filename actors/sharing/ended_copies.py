@@ -19,7 +19,7 @@ from ...protocol.messages.values import KeptRoom
 from ...protocol.ownership import DRAIN, PREEMPTION
 from ...protocol.task_state import TaskState
 from ..actor import SECOND_US, Context
-from ..composition import timer
+from ..composition import on_event, timer
 from ..leader_state.entries import FrameworkEntry, TaskEntry
 from ..leader_state.term_tables import TermPart, TermTables
 from ..master_parts.offers import Offers
@@ -52,10 +52,8 @@ class EndedCopies(TermPart):
         self._offers = offers
         self._services: dict[FrameworkId, _Service] = {}
         self._has_ends = False
-        self.cluster.on_copy_ended = self.keep_room_of
-        offers.on_kept_rooms = self.use_declared_rooms
-        offers.allocation_listeners.append(self._schedule_check)
 
+    @on_event("copy_ended")
     def keep_room_of(self, task: TaskEntry) -> None:
         """Keep the room of a task that has just ended, unless the cluster itself has taken that room away."""
         has_done_its_part = is_sidecar(task.task_id) and task.state is TaskState.FINISHED
@@ -71,7 +69,8 @@ class EndedCopies(TermPart):
         self._has_ends = True
         self.scheduling.keep_further_room(task.framework_id, room)
 
-    def use_declared_rooms(self, framework: FrameworkEntry, rooms: Sequence[KeptRoom]) -> None:
+    @on_event("rooms_declared")
+    def use_declared_rooms(self, _ctx: Context, framework: FrameworkEntry, rooms: Sequence[KeptRoom]) -> None:
         """Keep the rooms that the scheduler has declared, in place of those of the ends that it has heard of."""
         service = self._services.setdefault(framework.framework_id, _Service())
         service.declared = [room for room in rooms if not room.resources.error()]
@@ -95,6 +94,7 @@ class EndedCopies(TermPart):
         if not rooms:
             del self._services[framework_id]
 
+    @on_event("allocated")
     def _schedule_check(self, ctx: Context) -> None:
         if self._has_ends:
             self.timers.arm(ctx, "ended-copies", CHECK_US)

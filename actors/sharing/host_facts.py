@@ -57,7 +57,6 @@ class MasterFacts(HostFacts):
         self._tables = tables
         self._cluster = tables.cluster
         self._state = tables.scheduling.state
-        self._state.facts = self
         self.use_settings(None, tables.settings)
 
     def use_settings(self, _ctx: Context | None, settings: MasterSettings) -> None:

@@ -13,7 +13,7 @@ from itertools import islice
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.registry import Committed, PastUseRecord, ProposalRefused, SetPastUse
 from ..actor import SECOND_US, Context
-from ..composition import after_commit, after_refusal, recovers, timer
+from ..composition import after_commit, after_refusal, on_event, recovers, timer
 from ..leader_state.registry_client import Operation, RegistryClient
 from ..leader_state.term_tables import TermPart, TermTables
 from ..scheduling import UsageKey
@@ -62,11 +62,13 @@ class PastUseWriter(TermPart):
     def _firm(self) -> tuple[FrameworkId, ...]:
         return tuple(job.framework_id for job in islice(self._state.firm, MAX_FIRM))
 
+    @on_event("allocated")
     def note_allocation(self, ctx: Context) -> None:
         """Call this after an allocation, which may have made a planned start firm."""
         if self._firm() != self._written_firm:
             self.timers.advance(ctx, "past-use", self._shortest_delay_us(ctx))
 
+    @on_event("tasks_added")
     def note_tasks(self, ctx: Context) -> None:
         """Call this when tasks are launched, or an agent has reported some."""
         self._launched_us = ctx.now_us

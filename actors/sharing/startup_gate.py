@@ -17,7 +17,7 @@ from ...protocol.messages.jobs import Pending
 from ...protocol.messages.registry import AgentRecord
 from ...protocol.messages.values import Demand
 from ..actor import SECOND_US, Context
-from ..composition import timer
+from ..composition import on_event, timer
 from ..inspection.endpoints import is_ready
 from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..leader_state.term_tables import TermPart, TermTables
@@ -62,6 +62,7 @@ class StartupGate(TermPart):
             self._services[job.framework_id] = None
             self._state.all_dirty = True
 
+    @on_event("agent_returning")
     def note_return(self, ctx: Context, lost: AgentRecord) -> None:
         """Offer an unreachable host that is back to nobody, until those that were lost at about its time are too."""
         if lost.agent_id not in self._missing:
@@ -99,8 +100,8 @@ class StartupGate(TermPart):
         agent = self.cluster.agents.get(agent_id)
         return not self.cluster.is_gone(agent_id) if agent is None else not agent.connected
 
+    @on_event("allocating")
     def hold_opened_hosts(self, ctx: Context) -> None:
-        """Call this before each allocation."""
         while self._state.opened:
             agent_id, _ = self._state.opened.popitem()
             agent = self.cluster.agents.get(agent_id)

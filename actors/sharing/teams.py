@@ -43,7 +43,7 @@ class TeamOrders(TermPart):
         self._quotas = quotas
         self._time_limits = time_limits
         self._operators = operators
-        operators.sources["teams"] = (_list_teams, number_position)
+        operators.add_query("teams", (_list_teams, number_position))
 
     @handles(ApplyTeams, sender=Sender.OPERATOR)
     def on_apply_teams(self, ctx: Context, sender: Address, message: ApplyTeams) -> None:

@@ -37,8 +37,8 @@ class TimeLimits(TermPart):
         super().__init__(tables)
         self.registry = registry
         self.offers = offers
-        operators.sources["time-limits"] = (_list_limits, str)
-        operators.sources[TimeRequest.QUERY] = (_judge_request, number_position)
+        operators.add_query("time-limits", (_list_limits, str))
+        operators.add_query(TimeRequest.QUERY, (_judge_request, number_position))
 
     @recovers(TimeLimitsRecord)
     def recover(self, _ctx: Context, record: TimeLimitsRecord) -> None:

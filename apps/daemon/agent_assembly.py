@@ -221,12 +221,11 @@ class AgentAssembly:
                 settings = replace(settings, masters=(address(self._transport().node, "master"),))
             http = self.http
             self.actor = (
-                http.agent(settings, self._transport().node)
+                http.agent(settings, self._transport().node, masters)
                 if http
-                else Agent(settings, (Accountant, CurveSampler, Saver, WorkdirRelay))
+                else Agent(settings, (Accountant, CurveSampler, Saver, WorkdirRelay), masters)
             )
             if masters is not None:
-                self.actor.registration.use_masters(masters)
                 self._transport().routes.masters = masters
             return self.actor
 

@@ -28,6 +28,7 @@ from ...isolation.sandbox_browser import SandboxBrowser
 from ...protocol import environment
 from ...protocol.errors import ConfigError
 from ...protocol.ids import ContainerId, Node
+from ...protocol.known_masters import KnownMasters
 from ...protocol.messages.access import HttpSecret
 from ...runtime.loop import Runtime
 from ...transport.routing.routes import split
@@ -92,13 +93,14 @@ class AgentHttp:
         runtime.add_port("libprocess", LibprocessPort(AgentServer.actor))
         runtime.add_port("files", SandboxBrowser(work_dir))
 
-    def agent(self, settings: AgentSettings, node: Node) -> Agent:
+    def agent(self, settings: AgentSettings, node: Node, masters: KnownMasters | None) -> Agent:
         """Return a new incarnation of the agent, whose process is `node`."""
         self.endpoint = f"{LOOPBACK if self._keys is None else split(node)[0]}:{self._server.port}"
         self._server.disconnect_clients()
         self._agent = Agent(
             replace(settings, http_endpoint=self.endpoint),
             (Accountant, CurveSampler, Saver, WorkdirRelay, partial(AgentApis, str(self._work_dir))),
+            masters,
         )
         return self._agent
 

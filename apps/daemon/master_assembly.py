@@ -15,6 +15,7 @@ from functools import partial
 from importlib.util import find_spec
 
 from ...actors.leader_state.key_table import KeyFiles
+from ...actors.leader_state.master_process import MasterProcess
 from ...actors.leader_state.registry_client import MAX_SAMPLES
 from ...actors.master import Master
 from ...actors.metrics.series import Histogram
@@ -180,23 +181,25 @@ class MasterAssembly:
 
     def _master(self, runtime: Runtime) -> Master:
         settings = self.config.master
-        keeps_history = self._history is not None
         share_permille = settings.max_outstanding_share_permille
         extensions = MASTER_EXTENSIONS
         if self.config.mail_program:
             extensions = (*extensions, Notifier, Mailer)
 
+        process = MasterProcess(
+            keeps_history=self._history is not None,
+            cluster_keys=lambda: self.sealing_keys,
+            key_files=self._key_files,
+            page_url=self._page_url() if self.config.http else "",
+            measure=partial(of_leader, runtime, self._registry, self._history),
+        )
         if self.config.http:
-            measure = partial(of_leader, runtime, self._registry, self._history)
-            make_core = partial(TimedCore, share_permille)
-            made: Master = MeteredMaster(settings, make_core, measure, keeps_history, extensions)
-            scheme = "http" if self.config.http_tls == "off" else "https"
-            made.page_url = self.config.page_url or self._transport().node.replace("tcp", scheme, 1)
-        else:
-            made = Master(settings, partial(SchedulerCore, share_permille), keeps_history, extensions)
-        made.cluster_keys = lambda: self.sealing_keys
-        made.key_files = self._key_files
-        return made
+            return MeteredMaster(settings, partial(TimedCore, share_permille), process, extensions)
+        return Master(settings, partial(SchedulerCore, share_permille), process, extensions)
+
+    def _page_url(self) -> str:
+        scheme = "http" if self.config.http_tls == "off" else "https"
+        return self.config.page_url or self._transport().node.replace("tcp", scheme, 1)
 
     def share_keys(self, transport: ZmqTransport, on_authorized: Callable[[], None]) -> None:
         """Let the new transport admit the registry's keys. `on_authorized` is called when `authorized/` changes."""

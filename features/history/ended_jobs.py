@@ -31,7 +31,7 @@ from ...protocol.messages.jobs import ReadJob
 from ...protocol.messages.questions import Query, QueryResult
 from ...protocol.messages.registry import ClusterRecord, ClusterRecords, Command, FrameworkRecord
 from ...protocol.senders import Sender
-from ..jobs.hosting.requests import Jobs
+from ..jobs.hosting.requests import Jobs, LogArchive
 from .job_filter import cursor_after, cut_page, is_number, is_wanted, position_of, read_filter
 from .recorder import HISTORY, Recorder, by_wall_clock
 
@@ -47,7 +47,7 @@ class JobRows(msgspec.Struct, frozen=True):
     needs_logs: bool = False
 
 
-class EndedJobs:
+class EndedJobs(LogArchive):
     """Has no state for a question: the port sends the question back with its answer."""
 
     def __init__(self, term: LeaderTerm) -> None:
@@ -56,26 +56,25 @@ class EndedJobs:
         self._operators = term.operators
         self._jobs = term.extensions.get(Jobs)
         self._recorder = term.extensions.get(Recorder)
-        self._has_history = term.tables.term.keeps_history
+        self._has_history = term.tables.process.keeps_history
         self._numbers = ClusterRecord(term.tables.term.cluster_id)
         self._rows: dict[str, JobRows] = {}
 
         self.add_lookup("frameworks", JobRows(_matching_row))
         self.add_listing(ENDED_JOBS, JobRows(lambda view, record, _match: framework_row(view, record)))
-        self._operators.takers[FORGOTTEN_JOBS] = self._tell_forgotten
-        self._jobs.read_elsewhere = self._read_log
-        term.registry.commit_listeners.append(self._committed)
+        self._operators.add_taker(FORGOTTEN_JOBS, self._tell_forgotten)
 
     def add_lookup(self, what: str, rows: JobRows) -> None:
         """Let an existing query find the job of its `framework_id` or `number` in the history."""
         self._rows[what] = rows
-        self._operators.takers[what] = self._look_up
+        self._operators.add_taker(what, self._look_up)
 
     def add_listing(self, what: str, rows: JobRows) -> None:
         """Add a query that selects jobs as `jobs/ended` does."""
         self._rows[what] = rows
-        self._operators.takers[what] = self._list
+        self._operators.add_taker(what, self._list)
 
+    @on_event("committed")
     def _committed(self, ctx: Context, _command: Command, records: ClusterRecords) -> None:
         self.note_numbers(ctx, records)
 
@@ -105,7 +104,7 @@ class EndedJobs:
         ctx.send(HISTORY, self._request(ctx, sender, query, wanted))
         return True
 
-    def _read_log(self, ctx: Context, sender: Address, message: ReadJob) -> bool:
+    def read_log(self, ctx: Context, sender: Address, message: ReadJob) -> bool:
         if not self._has_history or not message.framework_id:
             return False
         ctx.send(HISTORY, self._request(ctx, sender, message, JobFilter(framework_id=message.framework_id)))

@@ -71,7 +71,7 @@ class Recorder:
 
     def __init__(self, term: LeaderTerm) -> None:
         tables = term.tables
-        self._enabled = tables.term.keeps_history
+        self._enabled = tables.process.keeps_history
         self._cluster = tables.cluster
         self._timers = tables.timers
         self._replies = tables.replies
@@ -82,7 +82,6 @@ class Recorder:
         self._number = 0
         #: Ended jobs that a majority has stored, and that the registry still holds for the history.
         self._stored: dict[FrameworkId, None] = {}
-        term.registry.commit_listeners.append(self._committed)
 
     def unstored_ends(self) -> Iterator[FrameworkRecord]:
         """Yield the ended jobs that the history may lack."""
@@ -95,6 +94,7 @@ class Recorder:
             if isinstance(record, FrameworkRecord):
                 self._add(ctx, record)
 
+    @on_event("committed")
     def _committed(self, ctx: Context, command: Command, records: ClusterRecords) -> None:
         if isinstance(command, AdmitFramework | CreateJob):
             self.add_registry(ctx, records)

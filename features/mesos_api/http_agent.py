@@ -43,7 +43,6 @@ class AgentApis:
         self._native = NativeExecutors(view, agent.executors, self._executor_api)
         self._files = files = FileServer(view)
         self._nested = NestedContainers(agent.sessions)
-        agent.tasks.exit_listeners += (self._native.on_container_exited, self._nested.on_container_exited)
         measurements = Measurements(
             view, agent.reports, agent.requests, agent.conditions, agent.extensions.get(Accountant)
         )
@@ -67,7 +66,7 @@ class AgentApis:
             self.routes[f"/files/{do.__name__}"] = Route(do, READONLY, of_master=False, reads_body=False)
         self._streamed_routes = {path: route._replace(do=_refuse_stream) for path, route in self.routes.items()}
         self._streamed_routes["/api/v1"] = self.routes["/api/v1"]
-        agent.extensions.add(self._executor_api, files, measurements, self._nested, self._native)
+        agent.extensions.add(self._executor_api, files, measurements, self._native, self._nested)
 
     @on_event("agent_started")
     def on_start(self, ctx: Context) -> None:

@@ -16,7 +16,7 @@ from ...actors.access.job_keys import public_key_of
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import after_commit, on_event, recovers, timer
 from ...actors.inspection.queries import Candidate, View
-from ...actors.inspection.supply import HostWait, PossibleHosts
+from ...actors.inspection.supply import HostSupply, HostWait, PossibleHosts
 from ...actors.leader_state.entries import AgentEntry
 from ...actors.leader_state.registry_client import Operation, request_of
 from ...actors.leader_term import LeaderTerm
@@ -59,7 +59,7 @@ DRAIN = Drain(deadline_ms=3_600_000, mark_gone=True, force=True)
 Without force, a service's `min_instances` could keep a rented host for ever."""
 
 
-class Autoscaler:
+class Autoscaler(HostSupply):
     """An extension of the master. It is also the leader's `HostSupply`."""
 
     def __init__(self, term: LeaderTerm) -> None:
@@ -68,9 +68,7 @@ class Autoscaler:
         self._cluster = term.cluster
         self._needs = Needs()
         self._idle_since_us: dict[str, int] = {}
-        term.operators.supply = self
-        term.operators.sources["pools/list"] = (self._list_pools, str)
-        term.offers.allocation_listeners.append(self._note_allocation)
+        term.operators.add_query("pools/list", (self._list_pools, str))
 
     # -- the registry
 
@@ -158,6 +156,7 @@ class Autoscaler:
             pause_us = PAUSE_PER_JOB_US * len(self._needs.waiting_since_us)
             self._term.tables.timers.advance(ctx, TIMER, max(delay_us, pause_us))
 
+    @on_event("allocated")
     def _note_allocation(self, ctx: Context) -> None:
         self._wake(ctx, PASS_US)
 

@@ -13,7 +13,7 @@ from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context, handles
-from ...actors.agent import Agent
+from ...actors.agent import Agent, ResultKeeper
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.composition import on_event, timer
 from ...protocol.environment import INDEX
@@ -74,7 +74,7 @@ class _Progress(Struct, frozen=True):
     done: list[ContainerId]
 
 
-class Saver:
+class Saver(ResultKeeper):
     """Runs one `Upload` at a time. It comes after `Accountant`."""
 
     def __init__(self, agent: Agent) -> None:
@@ -104,8 +104,6 @@ class Saver:
         #: The leader's latest order, until it is answered.
         self._order: Vacate | None = None
         self._last_end_us = 0
-        agent.unsaved_results = self._unsaved
-        agent.disk.unfetched = self._unfetched
 
     # -- what there is to save ----------------------------------------------------------------------------------------
 
@@ -207,7 +205,10 @@ class Saver:
                 ctx.persist(KEY_PREFIX + name, UserRecord(msgpack.encode(self._unsaved[name])))
         ctx.send(sender, FetchNoted(message.operation_id))
 
-    def _unfetched(self) -> Iterator[ContainerId]:
+    def unsaved(self) -> Collection[ContainerId]:
+        return self._unsaved
+
+    def unfetched(self) -> Iterator[ContainerId]:
         return (name for name, sandbox in self._unsaved.items() if not sandbox.is_fetched)
 
     def _due_files(self) -> Iterator[Sandbox]:

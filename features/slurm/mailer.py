@@ -45,8 +45,7 @@ class Mailer:
         self._changed: dict[FrameworkId, None] = {}
         self._is_sending = False
 
-        term.operators.sources[mail.QUERY] = (self._answer, number_position)
-        term.registry.commit_listeners.append(self._committed)
+        term.operators.add_query(mail.QUERY, (self._answer, number_position))
 
     def _answer(self, _view: View, _match: Mapping[str, str], after: int) -> list[Candidate]:
         """One row. A client only needs to see that the query exists."""
@@ -59,6 +58,7 @@ class Mailer:
         if _wants_mail(framework):
             self._watch(ctx, framework)
 
+    @on_event("committed")
     def _committed(self, ctx: Context, _command: Command, records: ClusterRecords) -> None:
         for record in records:
             if not isinstance(record, FrameworkRecord):

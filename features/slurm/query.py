@@ -42,7 +42,7 @@ class JobQuery:
     """Adds the query to a leader's term."""
 
     def __init__(self, term: LeaderTerm) -> None:
-        term.operators.sources[QUERY] = (_jobs, number_position)
+        term.operators.add_query(QUERY, (_jobs, number_position))
         ended_jobs = term.extensions.get(EndedJobs)
         ended_jobs.add_lookup(QUERY, JobRows(_ended_row, needs_logs=True))
         ended_jobs.add_listing(ENDED_QUERY, JobRows(_ended_row, needs_logs=True))

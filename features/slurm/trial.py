@@ -41,7 +41,7 @@ class TrialQuery:
         self._trial: _Trial | None = None
         #: These forecasts cannot be shared, so a pause after each bounds their part of the leader's time.
         self._rests_until_us = 0
-        term.operators.sources[TRIAL_QUERY] = (self._answer, number_position)
+        term.operators.add_query(TRIAL_QUERY, (self._answer, number_position))
 
     def _answer(self, view: View, match: Mapping[str, str], after: int) -> list[Candidate]:
         nice = match.get("nice", "0")

@@ -86,7 +86,7 @@ _DIRECTORY = os.O_PATH | os.O_DIRECTORY
 
 def enter(
     fields: dict[str, Any],
-    when_mounted: Callable[[], object] = bool,
+    when_mounted: Callable[[], object] = lambda: None,
     pid_namespace: namespaces.PidNamespace | None = None,
 ) -> Callable[[int, int], object]:
     """Confine this process according to `fields`. With a pid namespace, returns in a grandchild, while the calling

@@ -278,10 +278,10 @@ def _begin_entering_cgroup(program: Program) -> Callable[[], object]:
     process, which a limit of one would refuse. Helpers that stay must start in the cgroup. Raises SpawnError."""
     confine = program.confine
     if not program.cgroup:
-        return bool
+        return lambda: None
     if "hidden" not in confine or confine.get("terminal") or "pid" in confine["namespaces"]:
         enter_cgroup(program.cgroup)
-        return bool
+        return lambda: None
 
     what = f"enter the cgroup by {program.cgroup}"
     with step(what):

@@ -87,7 +87,7 @@ class NetworkIsolator(BaseIsolator):
         key: str,
         subnet: str = DEFAULT_SUBNET,
         host: NetworkHost | None = None,
-        find_address: Callable[[], str] = str,
+        find_address: Callable[[], str] = lambda: "",
     ) -> None:
         try:
             written = str(parse_subnet(subnet))

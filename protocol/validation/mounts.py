@@ -66,7 +66,9 @@ MAX_DATA_PATHS = 16
 MAX_DATA_PATH_CHARS = 200
 
 
-def unmounted_paths(declared: Iterable[str], command: Command, resolve: Callable[[str], str] = str) -> tuple[str, ...]:
+def unmounted_paths(
+    declared: Iterable[str], command: Command, resolve: Callable[[str], str] = lambda path: path
+) -> tuple[str, ...]:
     """Return those of the `declared` paths that the command writes to its container's own layer, unless it calls them
     ephemeral. `resolve` follows the image's links in a path."""
     container = command.container

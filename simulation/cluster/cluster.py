@@ -23,6 +23,7 @@ from typing import Any, TypeVar, overload
 from ...actors.actor import SECOND_US
 from ...actors.executor import Executor
 from ...actors.framework import Framework
+from ...actors.leader_state.master_process import MasterProcess
 from ...actors.master import Master
 from ...actors.scheduling import SchedulerCore
 from ...actors.settings import AgentSettings, MasterSettings
@@ -110,9 +111,9 @@ class SimCluster:
         """The valid keys, the current one first. They encrypt secrets."""
 
         def make_master() -> Master:
-            made = Master(master_settings, SchedulerCore, master_settings.history_max_age_ms > 0, MASTER_EXTENSIONS)
-            made.cluster_keys = lambda: self.cluster_keys
-            return made
+            keeps_history = master_settings.history_max_age_ms > 0
+            process = MasterProcess(keeps_history=keeps_history, cluster_keys=lambda: self.cluster_keys)
+            return Master(master_settings, SchedulerCore, process, MASTER_EXTENSIONS)
 
         registry = (registry_settings or NodeSettings()).with_master(master_settings)
         self.registry_settings = registry

@@ -265,8 +265,8 @@ class FakeDisk:
         self,
         space: Callable[[], Space],
         listener: Address = local("agent"),  # noqa: B008 (a constant string)
-        written: Callable[[], Mapping[ContainerId, int]] = dict,
-        files: Callable[[], Mapping[ContainerId, int]] = dict,
+        written: Callable[[], Mapping[ContainerId, int]] = lambda: {},
+        files: Callable[[], Mapping[ContainerId, int]] = lambda: {},
     ) -> None:
         self._space = space
         self._listener = listener

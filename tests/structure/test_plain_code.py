@@ -11,6 +11,7 @@ from tests.structure.sources import PRODUCT, ROOT, modules, nodes
 
 Rule = Callable[[ast.AST], bool]
 CONDITION_PREFIXES = ("is_", "has_", "was_", "may_", "with_")
+EMPTY_TYPES = ("bool", "bytes", "dict", "int", "list", "set", "str", "tuple")
 PUBLIC_PARAMETERS = ("simulation/cluster/fault_builder.py", "simulation/world/faults.py", "simulation/world/world.py")
 """`cut(one, other)` and its like are public, so their parameters keep their names."""
 
@@ -52,11 +53,23 @@ def names_a_variable_one(node: ast.AST) -> bool:
     return False
 
 
+def uses_a_type_as_an_empty_function(node: ast.AST) -> bool:
+    match node:
+        case ast.Return(value) | ast.AnnAssign(value=value):
+            values = [value]
+        case ast.arguments(defaults=defaults, kw_defaults=keyword_defaults):
+            values = [*defaults, *keyword_defaults]
+        case _:
+            return False
+    return any(isinstance(value, ast.Name) and value.id in EMPTY_TYPES for value in values)
+
+
 EXAMPLES: dict[Rule, str] = {
     multiplies_by_a_condition: "hosts += [host] * (host not in hosts)",
     assigns_unrelated_values: "room, team = 1, access.team",
     nests_conditional_expressions: "a if x else b if y else c",
     names_a_variable_one: "[one.name for one in hosts]",
+    uses_a_type_as_an_empty_function: "keys: ClusterKeys = tuple",
 }
 
 

@@ -5,7 +5,7 @@ Source: Mesos src/master/master.cpp `registerSlave`, `reregisterSlave`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -277,10 +277,6 @@ class Agents(TermPart):
         self.history = history
         self.operations = operations
         self.restores = restores
-        self.on_tasks: Callable[[Context], None] = lambda _ctx: None
-        """Called when an agent has registered with tasks."""
-        self.on_return: Callable[[Context, AgentRecord], None] = lambda _ctx, _record: None
-        """Called with the record of an unreachable agent, before that agent is admitted again."""
 
     @recovers(AgentRecord)
     def agent_recovered(self, ctx: Context, record: AgentRecord) -> None:
@@ -446,7 +442,7 @@ class Agents(TermPart):
         record = next(r for r in committed.records if isinstance(r, AgentRecord))
         returning = record.agent_id in self.cluster.inactive_agents
         if returning:
-            self.on_return(ctx, self.cluster.inactive_agents[record.agent_id])
+            self.composition.emit("agent_returning", ctx, self.cluster.inactive_agents[record.agent_id])
         before = self.cluster.agents.get(record.agent_id)
         if before is not None and before.info != record.info:
             self.offers.rescind(ctx, self.outstanding.of_agent(record.agent_id), "agent-lost")
@@ -555,7 +551,7 @@ class Agents(TermPart):
             )
         self.offers.schedule_allocation(ctx)
         if entry.tasks:
-            self.on_tasks(ctx)
+            self.composition.emit("tasks_added", ctx)
         ctx.log("agent_registered", agent=entry.agent_id, sender=sender, tasks=len(entry.tasks))
 
     def _announce_task(self, ctx: Context, entry: AgentEntry, task: TaskEntry) -> None:
@@ -598,7 +594,7 @@ class Agents(TermPart):
                 message.attempt,
                 launched,
                 self.cluster.access.agent_table,
-                self.term.keeps_history,
+                self.process.keeps_history,
                 self.cluster.last_number,
                 entry.admitted_us,
             ),

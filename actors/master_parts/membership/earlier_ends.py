@@ -15,7 +15,7 @@ from ....protocol.messages.jobs import EndsBeforeRestore
 from ....protocol.messages.values import EndCause, Status, TaskReport
 from ....protocol.task_state import TERMINAL, Source, TaskState
 from ...actor import SECOND_US, Context
-from ...composition import timer
+from ...composition import on_event, timer
 from ...leader_state.entries import AgentEntry, FrameworkEntry
 from ...leader_state.term_tables import TermPart, TermTables
 from ...task_history import MAX_TEXT
@@ -70,6 +70,7 @@ class EarlierEnds(TermPart):
             elif framework is not None:
                 cluster.awaited.add(framework.info.principal, framework_id, task_id, agent.agent_id)
 
+    @on_event("tasks_recalled")
     def collect(self, ctx: Context, agent: AgentEntry, reports: Iterable[TaskReport], by_us: int) -> None:
         """Keep the ends among one page of an agent's reports. `by_us` converts the agent's times to ours."""
         if agent.agent_id not in self.cluster.recalling:

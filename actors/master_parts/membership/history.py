@@ -6,7 +6,7 @@ Running tasks arrive with the registrations. Ended tasks can wait, and 2,000 age
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 
 from ....protocol.ids import AgentId, FrameworkId
 from ....protocol.messages.agents import RecalledTasks, RecallTasks, RegisterAgent
@@ -140,8 +140,6 @@ class History(TermPart):
         self._next_us = 0
         #: agents with a pending request, each with its cursor and the time of the request
         self._asked: dict[AgentId, tuple[int, int]] = {}
-        self.on_recalled: Callable[[Context, AgentEntry, Iterable[TaskReport], int], None]
-        """Gets each page, with the offset of its times; set once all parts of the term exist."""
 
     @property
     def is_asking(self) -> bool:
@@ -216,4 +214,4 @@ class History(TermPart):
                 self.recall_later(ctx, agent.agent_id, message.before)
 
         recall(self.cluster, agent, message.tasks, offset_us)
-        self.on_recalled(ctx, agent, message.tasks, offset_us)
+        self.composition.emit("tasks_recalled", ctx, agent, message.tasks, offset_us)

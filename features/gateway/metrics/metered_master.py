@@ -8,10 +8,11 @@ from itertools import islice
 
 from ....actors.actor import SECOND_US, Context
 from ....actors.inspection.demand import demand_series
+from ....actors.leader_state.master_process import MasterProcess
 from ....actors.leader_state.registry_client import MAX_SAMPLES
 from ....actors.leader_term import LeaderTerm
 from ....actors.master import Master
-from ....actors.master_parts.term_metrics import FrameworkCounts, timer_metrics
+from ....actors.master_parts.term_metrics import FrameworkCounts, Meter, timer_metrics
 from ....actors.metrics.series import Histogram, Metrics, series
 from ....actors.problems.listing import problems
 from ....actors.problems.problem import Problem
@@ -41,18 +42,16 @@ def problem_series(found: Sequence[Problem]) -> Metrics:
     return result
 
 
-class TermMeter:
+class TermMeter(Meter):
     """Counts the traffic of one term and times its requests for allocation, and adds both to the term's metrics."""
 
-    def __init__(self, term: LeaderTerm, measure_process: Callable[[], Metrics]) -> None:
+    def __init__(self, term: LeaderTerm) -> None:
         self.term = term
         self.traffic = Traffic(term.tables)
-        self._measure_process = measure_process
         #: When the pending allocation was requested; 0: none is pending.
         self._requested_us = 0
         self._waits = Histogram()
         self._waits_ms: deque[float] = deque(maxlen=MAX_SAMPLES)
-        term.metrics.measure_more = self._measure
 
     def handled(self, ctx: Context) -> None:
         """Look at the effects of a handler that has just returned."""
@@ -66,7 +65,7 @@ class TermMeter:
         self._waits.add(wait_us / SECOND_US)
         self._waits_ms.append(wait_us / 1_000)
 
-    def _measure(self, ctx: Context) -> tuple[Metrics, FrameworkCounts]:
+    def measure(self, ctx: Context) -> tuple[Metrics, FrameworkCounts]:
         traffic = self.traffic
         pending = float(bool(self._requested_us))
         found = {"allocator/event_queue_dispatches": pending, "allocator/mesos/event_queue_dispatches": pending}
@@ -81,25 +80,23 @@ class TermMeter:
         self.term.operators.forecast_queries.keep_going(ctx)
         if view.supply is not None:
             found |= view.supply.metrics(ctx.now_us)
-        return found | self._measure_process(), tuple(
+        return found | self.term.tables.process.measure(), tuple(
             (framework, dict(traffic.of_framework.get(framework, ())))
             for framework in islice(self.term.cluster.frameworks, MAX_FRAMEWORKS)
         )
 
 
 class MeteredMaster(Master):
-    """`measure_process` returns the metrics of the master's runtime and ports, such as the length of its inbox."""
+    """A master that shows each message and timer to its term's `TermMeter`."""
 
     def __init__(
         self,
         settings: MasterSettings,
         make_core: Callable[[], SchedulerCore],
-        measure_process: Callable[[], Metrics],
-        keeps_history: bool = False,
+        process: MasterProcess,
         extensions: Sequence[Callable[[LeaderTerm], object]] = (),
     ) -> None:
-        super().__init__(settings, make_core, keeps_history, extensions)
-        self._measure_process = measure_process
+        super().__init__(settings, make_core, process, (*extensions, TermMeter))
         self._meter: TermMeter | None = None
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
@@ -123,5 +120,5 @@ class MeteredMaster(Master):
             self._meter = None
             return
         if self._meter is None or self._meter.term is not self.leadership:
-            self._meter = TermMeter(self.leadership, self._measure_process)
+            self._meter = self.leadership.extensions.get(TermMeter)
         self._meter.handled(ctx)

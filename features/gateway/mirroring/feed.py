@@ -182,7 +182,8 @@ class FeedActor(Actor):
 
     def compose(self, *parts: object) -> None:
         """Pass messages and timers to this actor, its feed and `parts`."""
-        self._parts = Composition((self, self.feed, *parts), {**self.guards, Sender.ASKED: anybody})
+        self._parts = Composition()
+        self._parts.add((self, self.feed, *parts), {**self.guards, Sender.ASKED: anybody})
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         self._parts.on_message(ctx, sender, message)

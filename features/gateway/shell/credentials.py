@@ -81,7 +81,7 @@ class Credentials:
         authorized: Path | None,
         trust: Iterable[str] = (),
         hostnames: Iterable[str] = (),
-        registered: Callable[[], tuple[HttpSecret, ...] | None] = tuple,
+        registered: Callable[[], tuple[HttpSecret, ...] | None] = lambda: (),
     ) -> None:
         self._registered = registered
         self._indexed: tuple[HttpSecret, ...] | None = None

@@ -19,7 +19,7 @@ ACCEPTS: dict[type[Message], Sender] = {MeasureHost: Sender.PORT}
 class HostLoadPort:
     """Answers each MeasureHost. `measure` returns further metrics by name."""
 
-    def __init__(self, measure: Callable[[], dict[str, float]] = dict) -> None:
+    def __init__(self, measure: Callable[[], dict[str, float]] = lambda: {}) -> None:
         self._measure = measure
 
     def start(self, outlet: Outlet) -> None:

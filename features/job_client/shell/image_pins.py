@@ -42,7 +42,7 @@ Table = dict[str, Any]
 class ImagePins:
     """The images of one job. `read_current` returns the definition that the job has now, if it exists."""
 
-    def __init__(self, cluster: Connection, role: str, read_current: Callable[[], object] = dict) -> None:
+    def __init__(self, cluster: Connection, role: str, read_current: Callable[[], object] = lambda: {}) -> None:
         self._cluster = cluster
         self._role = role
         self._read_current = read_current

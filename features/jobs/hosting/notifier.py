@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from ....actors.actor import Context
+from ....actors.composition import on_event
 from ....actors.inspection.queries import Candidate, View, number_position
 from ....actors.leader_term import LeaderTerm
 from ....protocol.ids import local
@@ -22,13 +23,13 @@ class Notifier:
     """A part only of masters that have a mail program."""
 
     def __init__(self, term: LeaderTerm) -> None:
-        term.operators.sources[NOTIFY_QUERY] = (self._answer, number_position)
-        term.registry.commit_listeners.append(self._committed)
+        term.operators.add_query(NOTIFY_QUERY, (self._answer, number_position))
 
     def _answer(self, _view: View, _match: Mapping[str, str], _after: int) -> list[Candidate]:
         """A client only needs to see that the query exists."""
         return []
 
+    @on_event("committed")
     def _committed(self, ctx: Context, command: Command, records: ClusterRecords) -> None:
         if not isinstance(command, RemoveFramework):
             return

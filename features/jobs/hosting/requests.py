@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from typing import Protocol
 
 import msgspec
 
@@ -33,6 +33,14 @@ MAX_UNSTARTED = 256
 """With this many of all owners in one process, or if the leader is behind, each owner may have only one."""
 
 
+class LogArchive(Protocol):
+    """An extension that has the logs which the registry has dropped."""
+
+    def read_log(self, ctx: Context, sender: Address, message: ReadJob) -> bool:
+        """Return whether it will call `Jobs.answer_read`."""
+        ...
+
+
 class Jobs:
     """Handles SubmitJob, ReadJob and WriteJob."""
 
@@ -42,9 +50,8 @@ class Jobs:
         self.replies = term.tables.replies
         self.registry = term.registry
         self.frameworks = term.frameworks
+        self._extensions = term.extensions
         self.processes = term.extensions.get(SchedulerProcesses)
-        #: Gets a request for a log that the registry lacks, and returns whether it will call `answer_read`.
-        self.read_elsewhere: Callable[[Context, Address, ReadJob], bool] = lambda *_: False
 
     @handles(SubmitJob, sender=Sender.ANYBODY)
     def on_submit(self, ctx: Context, sender: Address, message: SubmitJob) -> None:
@@ -188,7 +195,8 @@ class Jobs:
         framework_id = message.framework_id
         framework = self.cluster.frameworks.get(framework_id) or self.cluster.removed.get(framework_id)
         lacks_log = framework is None or (framework.job is not None and not framework.job.chunks)
-        if not lacks_log or not self.read_elsewhere(ctx, sender, message):
+        archive = self._extensions.find(LogArchive)
+        if not lacks_log or archive is None or not archive.read_log(ctx, sender, message):
             self.answer_read(ctx, sender, ctx.principal, message, framework)
 
     def answer_read(

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ....actors.actor import Context, handles
 from ....actors.agent_parts.executors import Executors
 from ....actors.agent_parts.workload import Executor
-from ....actors.composition import timer
+from ....actors.composition import on_event, timer
 from ....protocol.ids import Address, ContainerId, TaskId
 from ....protocol.messages.base import Message
 from ....protocol.messages.containers import ContainerExited
@@ -213,6 +213,7 @@ class NativeExecutors:
             body = {"agent_id": {"value": self._view.agent_id}}
             self._post(ctx, executor, self._peers[container_id], "ReconnectExecutor", body)
 
+    @on_event("container_exited")
     def on_container_exited(self, ctx: Context, exited: ContainerExited) -> None:
         """Close the connection to the container's driver, if it has one."""
         if exited.container_id in self._peers:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from ....actors.actor import Context, handles
 from ....actors.agent_parts.exec_sessions import KILLED, NO_ID, ExecRefused, ExecSession, ExecSessions, OnResult, end_of
 from ....actors.agent_parts.workload import Executor, TaskRun
+from ....actors.composition import on_event
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Address, ContainerId, Principal, id_error
 from ....protocol.messages.containers import ContainerExited
@@ -183,6 +184,7 @@ class NestedContainers:
         self._continue_inputs(ctx, result.session)
         self._answer_waiters(ctx, result)
 
+    @on_event("container_exited")
     def on_container_exited(self, ctx: Context, exited: ContainerExited) -> None:
         """Answer the requests that wait for the container of a task or an executor."""
         if self._waiters:

@@ -59,7 +59,7 @@ def test_writes_grow_rare_and_end_with_the_last_task() -> None:
     sim = cluster(1)
     sim.run(2)
     commands: list[Command] = []
-    sim.leader.led.registry.commit_listeners.append(lambda _ctx, command, _records: commands.append(command))
+    sim.leader.led.composition.listeners["committed"].append(lambda _ctx, command, _records: commands.append(command))
     batch(sim, "job", 300)
     sim.run(410)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.actors.access import job_keys
 from mesos_actor.actors.leader_state.key_table import KeyFiles
@@ -164,7 +165,9 @@ def test_a_key_expires_under_the_next_leader_with_its_sessions_but_not_its_jobs(
 def test_a_revoked_key_of_a_file_stays_out_under_the_next_leader(sim: SimCluster) -> None:
     public = "f" * 40
     for master in sim.masters:
-        master.actor.key_files = lambda: KeyFiles(authorized={public.encode(): ANN})
+        master.actor.process = replace(
+            master.actor.process, key_files=lambda: KeyFiles(authorized={public.encode(): ANN})
+        )
     change_leader(sim)
     assert sign_in(sim, ANN, "link").ok
 

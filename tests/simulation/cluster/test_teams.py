@@ -98,7 +98,7 @@ def test_an_order_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
         (Access, "has", lambda *_: True, "orders-are-authorized|nobody-acts|teams-see|sandboxes-are|tasks-run-as"),
         (SecretStore, "seal", lambda _self, _path, data: data, "secrets-stay-secret: .* Propose"),
         (SecretStore, "resolve", lambda *given: given[3].update(token=TOKEN), "secrets-stay-secret: .* of another"),
-        (Auditor, "_audit_of", lambda *_: None, "orders-are-authorized-and-audited: .* audit line"),
+        (Auditor, "audit_of", lambda *_: None, "orders-are-authorized-and-audited: .* audit line"),
     ],
 )
 def test_a_planted_bug_is_found(

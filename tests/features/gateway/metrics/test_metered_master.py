@@ -7,6 +7,7 @@ from collections import defaultdict
 import pytest
 
 from mesos_actor import command_task
+from mesos_actor.actors.leader_state.master_process import MasterProcess
 from mesos_actor.actors.master import Master
 from mesos_actor.actors.metrics.series import Histogram, series
 from mesos_actor.actors.scheduling import SchedulerCore
@@ -31,13 +32,8 @@ class MeteredWorld(World):
     keeps_history = False
 
     def make_master(self) -> Master:
-        return MeteredMaster(
-            self.settings,
-            SchedulerCore,
-            lambda: {"master/event_queue_messages": 7.0},
-            self.keeps_history,
-            MASTER_EXTENSIONS,
-        )
+        process = MasterProcess(keeps_history=self.keeps_history, measure=lambda: {"master/event_queue_messages": 7.0})
+        return MeteredMaster(self.settings, SchedulerCore, process, MASTER_EXTENSIONS)
 
 
 def samples(cluster: Cluster) -> dict[str, float]:

@@ -108,7 +108,7 @@ def test_a_replaced_scheduler_is_fenced(loses_link: bool) -> None:
 
 def dispatch_as_ann(self: Authorizer, ctx: Context, sender: Address, message: Message) -> None:
     ctx.principal = Principal("ann")
-    self.dispatch(ctx, sender, message)
+    self.composition.on_message(ctx, sender, message)
 
 
 def test_planted_bug_no_fencing(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,25 @@
+"""What a master learns from the process that it runs in, other than by messages."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from .key_table import KeyFiles
+from .secret_store import ClusterKeys
+
+
+class MasterProcess(msgspec.Struct, frozen=True, kw_only=True):
+    """The defaults describe a process without keys, history and HTTP."""
+
+    keeps_history: bool = False
+    """Whether it has the port `history`."""
+    cluster_keys: ClusterKeys = lambda: ()
+    """Returns the keys that encrypt secrets."""
+    key_files: Callable[[], KeyFiles] = KeyFiles
+    """Reads what the key directory holds for others."""
+    page_url: str = ""
+    """Where browsers reach the masters."""
+    measure: Callable[[], dict[str, float]] = lambda: {}
+    """Returns the metrics of the runtime and the ports, such as the length of the inbox."""

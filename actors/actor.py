@@ -6,7 +6,7 @@ effect at all, and a unit test is three lines: make a Context, call the handler,
 
 The order of effects is the durability contract: **a Send leaves only after the sync of every Persist that the same
 actor requested before it**, in this handler or an earlier one (after etcd's Ready, raft/node.go: "saved to stable
-storage BEFORE Messages are sent").
+storage BEFORE Messages are sent"). So no peer can know something that the actor forgets in a crash.
 """
 
 from __future__ import annotations

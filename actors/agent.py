@@ -1,10 +1,47 @@
 """The agent: runs the tasks of one host, persists their states and reports them to the master.
 
-It persists before it acts or reports: a task before its container is requested, an update before it is forwarded, an
-exit before the containerizer may forget it. So an agent that is killed and restarted recovers every task's true state.
+This file joins the parts in agent_parts/, and has the handlers that concern several of them. Read `registration`,
+`tasks`, `status_updates` and `recovery` next. Source: Mesos src/slave/slave.cpp.
 
-The handlers follow the order of a task's life cycle. The logic is in agent_parts/: `registration`, `tasks`,
-`executors`, `status_updates`, `recovery`, `client_requests`. Source: Mesos src/slave/slave.cpp.
+What it owns
+
+The truth about the host's tasks. Its records (protocol/messages/records.py) hold its identity, its frameworks,
+executors and tasks, and each task's unacknowledged updates. It does not own the tasks' processes: those belong to the
+launcher (isolation/launcher/) or to Docker Engine, which outlive the agent. It reaches both through the containerizer.
+
+Its main messages (protocol/messages/)
+
+    peer            in                                        out
+    leader          Registered, Ping, ShutdownAgent           RegisterAgent, Pong
+                    RunTasks, KillTask, AcknowledgeUpdate     Update
+    containerizer   ContainerStarted, ContainerFailed         LaunchContainer, RenewLease
+                    ContainerExited                           KillContainer, ForgetContainer
+                    ContainersRecovered                       RecoverContainers
+
+Custom executors and the clients that read a sandbox or enter a task also talk to the agent, and not to the master.
+
+Its states
+
+    recovering --- ContainersRecovered ---> searching --- Registered ---> connected
+                                                ^                             |
+                                                +--- the leader is lost ------+
+
+1. An agent without records begins by searching. If recovery hangs, the agent registers too, but launches nothing.
+2. A searching agent keeps its tasks running, and records their ends. It accepts no launch and no acknowledgement,
+   because the leader will adopt the list of tasks in its `RegisterAgent`, however late that arrives.
+3. A command starts only within the lease that the leader's pings renew. Later, its task may have moved to another host.
+4. An agent that a master rejects for good exits. If its tasks were reported as gone, it kills them first.
+
+At a crash
+
+The agent persists before it acts or reports (actor.py), so its next start can finish whatever was interrupted:
+
+    it persists   before it sends    so after a crash in between
+    a task        LaunchContainer    no container is found, and the task is DROPPED; none runs that nobody knows of
+    an update     Update             the update is sent then; a framework may get it twice, but never misses it
+    an end        ForgetContainer    the exit is forgotten then; until the end is on disk, the containerizer repeats it
+
+Running tasks do not notice the restart. If the whole host has crashed, they end with an unknown exit status.
 """
 
 from __future__ import annotations
@@ -351,6 +388,7 @@ class Agent(Actor):
 
     def _register_message(self, ctx: Context, registration: Registration) -> RegisterAgent:
         """Build the registration message: the agent's identity and its whole workload."""
+        # Queued tasks share the resources of a running one, and a new leader would count those once for each.
         self.queues.drop_all(ctx, "the agent has lost its master")
         self.reports.send_batch(ctx)
         settings = self.settings
@@ -464,6 +502,7 @@ class Agent(Actor):
 
     def _pass_on_lease(self, ctx: Context) -> None:
         lease = self.registration.lease
+        # A lease limits only starts, so the containerizer needs no renewal while all commands run.
         if lease is not None and not all(entry.pid for entry in self.workload.containers.values()):
             ctx.send_at_once(CONTAINERIZER, RenewLease(lease))  # a slow disk must not cost the launches their lease
 
@@ -538,6 +577,7 @@ class Agent(Actor):
     @handles(RunTasks, sender=Sender.KEY_HOLDER)
     def on_run_tasks(self, ctx: Context, sender: Address, message: RunTasks) -> None:
         """Launch the tasks. If they come from an older leader, or from one that we have left, send a rejection."""
+        # After a pause of this process, the order can be handled before the timer that says the leader is lost.
         self.registration.check_ping_deadline(ctx)
         problem = None
         if message.queued_indexes:

@@ -99,6 +99,7 @@ def marked(kind: type) -> Iterator[tuple[str, Any]]:
     seen = set()
     for base in kind.__mro__[:-1]:  # without `object`
         for name, attribute in vars(base).items():
+            # An override hides the marks of the method that it replaces, so it must repeat them.
             if name not in seen and callable(attribute):
                 seen.add(name)
                 if getattr(attribute, "__dict__", None):  # marks are attributes, and most functions have none

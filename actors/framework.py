@@ -1,9 +1,40 @@
-"""The base class for frameworks, which receive offers, launch tasks and receive status updates.
+"""A framework: a scheduler that receives offers, launches tasks on them, and hears what becomes of the tasks.
 
-Override the `on_…` callbacks. Inside them, read `now_s`, `rng`, `tasks` and `kept`, and call actions such as `accept`,
-`decline` and `kill`. Callbacks are synchronous and run one at a time. The same class runs unchanged on a cluster
-(`mesos_actor.run`), inside an asyncio program (`mesos_actor.running`) and in the simulator (`FrameworkActor`); see
-`docs/python/schedulers.md`. Updates are delivered at least once, so `on_update` must tolerate duplicates.
+Subclass `Framework`, and override the `on_…` callbacks. They are synchronous, run one at a time, and do no I/O. So the
+same class runs on a cluster (`mesos_actor.run`, `mesos_actor.running`) and in the simulator. The actor that calls them
+and speaks the protocol is the **driver** (framework_parts/driver.py). The guide is docs/python/schedulers.md.
+
+What it owns
+
+The decisions: what to run, on which offer, and whether to try again. Neither master nor agent restarts a task. With a
+state directory, the framework's id and what it has passed to `persist` are on disk. Offers and `tasks` are in memory.
+
+Its main messages, all from and to the leader (protocol/messages/scheduler.py)
+
+    in            calls               action                      out
+    Subscribed    on_registered       accept, decline             Accept, Decline
+    Offers        on_offers           suppress, revive            Suppress, Revive
+    Rescind       on_rescinded        kill, reconcile             Kill, Reconcile
+    Update        on_update           returning from on_update    Acknowledge
+    Refused       on_error            stop                        Teardown
+
+Its states
+
+    searching --- Subscribed ---> connected --- stop ---> tearing down --- confirmed, or timed out ---> ended
+        ^                             |
+        +--- the leader is lost ------+
+
+1. Losing the leader voids all offers, since they exist only in that leader's memory. The driver finds the next leader.
+2. Any message can be lost. The driver repeats a kill, a revive and a suppress. It never repeats a launch, whose offer
+   may be used up: it asks for the task's state, and `on_update` hears if the launch was lost.
+3. `stop(failover=True)`, an exception in a callback, and a refusal of the framework itself end it without a teardown.
+
+At a crash
+
+The tasks keep running for `failover_timeout_s`, which is 0 unless you set it. Then the master removes the framework and
+kills them. A run that starts in time with the same state directory has the same id, finds its data in `kept`, and gets
+an update for each live task. An update is acknowledged only when what `on_update` has persisted is on disk. So a crash
+loses no update, but may repeat one, and `on_update` must tolerate duplicates.
 """
 
 from __future__ import annotations

@@ -206,6 +206,7 @@ class LeaderTerm:
         self.watchers.end(ctx, refused)
         self.held.give_up(ctx, refused)
         self.forecast_queries.give_up(ctx, refused)
+        # Their links stay up, so without a word they would notice the change only by a timeout.
         for peer in (*self.cluster.agent_at, *self.cluster.framework_at):
             ctx.send(peer, refused)
         self.tables.timers.cancel_all(ctx)
@@ -228,10 +229,13 @@ class LeaderTerm:
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         self.metrics.received[type(message)] += 1
+        # One process hosts the schedulers of many jobs, and each must have only the rights of its job's owner.
         if ctx.principal.startswith(SCHEDULERS_PRINCIPAL):
             self.authorizer.dispatch_as_owner(ctx, sender, message)
         else:
             self.composition.on_message(ctx, sender, message)
+
+        # Handlers only note what they have changed. Others hear of it here, when the tables are consistent again.
         if self.cluster.changed_frameworks:
             self._announce_frameworks(ctx)
         if self.auditor.open:

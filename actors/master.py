@@ -1,8 +1,45 @@
-"""The master: leads the cluster, or redirects to the leader.
+"""The master: offers the agents' resources to frameworks, and passes on their launches and their tasks' updates.
 
-A leader's state and logic are in a `LeaderTerm` (leader_term.py). It is created when the registry reports
-that this master leads, and discarded when leadership is lost. State that must outlive the term is stored in the
-registry, or reported again by agents and frameworks.
+A cluster has one or several masters, and one of them leads. This file only follows who that is. All else is done by a
+`LeaderTerm` (leader_term.py), which is made anew for each term, so that nothing of an earlier term can linger.
+
+What it owns
+
+    in the registry   which agents and frameworks belong to the cluster, submitted jobs, quotas, rights and secrets
+    in memory only    offers, filters, connections, and a copy of each task's state
+
+The registry is a port that replicates its records with Raft (raft/), and a change counts only once it is committed.
+The master's table of tasks is not in it: a task's true state is on its agent's disk (agent.py).
+
+Its main messages (protocol/messages/)
+
+    peer        in                                  out
+    registry    Leading, Following                  WhoLeads
+                Committed, ProposalRefused          Propose
+    framework   Subscribe, Accept, Decline          Subscribed, Offers, Rescind
+                Acknowledge, Kill, Reconcile        Update
+    agent       RegisterAgent, Pong                 Registered, Ping
+                Update                              RunTasks, KillTask, AcknowledgeUpdate
+    client      WhoLeads, Query, an order           Leader, QueryResult, OperationResult
+
+Its states
+
+    following --- Leading ---> loading --- all records are read ---> leading
+        ^                         |                                     |
+        +------- Following -------+--- Following, or it is deposed -----+
+
+1. Raft holds the election, and the master only hears the result. A `Leading` with a newer term starts loading from any
+   state. A leader is deposed when the registry no longer takes its proposals.
+2. A master that does not lead answers with `Refused`, which names the leader if one is known.
+3. Two masters can believe for a moment that they lead. The older one cannot commit, and an agent that has seen the
+   newer term refuses its launches and kills.
+
+At a crash
+
+No task stops. The next leader, or this master after its restart, loads the registry and has no tasks in its tables.
+Each agent registers again and lists its tasks, and only then are its resources offered. An agent that stays away is
+marked unreachable. Frameworks subscribe again, drop their offers, and reconcile to learn which launches have arrived.
+Agents repeat the updates that were not acknowledged. Losing an election takes the same path, so a crash needs no other.
 """
 
 from __future__ import annotations
@@ -57,6 +94,7 @@ class _Loading:
 
     def __init__(self, ctx: Context, term: LeaderTerm, message: Leading) -> None:
         self.term = term
+        # The effects are set aside, so that no timer fires and no peer hears of a term that is half loaded.
         self.ctx = dataclasses.replace(ctx, effects=[])
         self.deferred: deque[tuple[Address, Message]] = deque(maxlen=MAX_DEFERRED)
         """News from this process that the term must not miss."""
@@ -157,6 +195,7 @@ class Master(Actor):
     def on_leading(self, ctx: Context, sender: Address, message: Leading) -> None:
         """Start a term, discarding the state of any earlier one. Agents and frameworks must register again."""
         current = self.leadership if self._loading is None else self._loading.term
+        # The registry answers each WhoLeads, so the same term can be announced again.
         if sender != REGISTRY or (current is not None and message.term <= current.facts.number):
             return
 
@@ -188,6 +227,7 @@ class Master(Actor):
         loading = self._loading
         self._loading = None
         if loading is not None:
+            # Only local messages were deferred, and their guards must see that also in a timer's handler.
             ctx.principal = LOCAL
             for sender, message in loading.deferred:
                 self.on_message(ctx, sender, message)

@@ -143,9 +143,11 @@ TERMINAL: frozenset[TaskState] = _ENDS | _LOSSES | {TaskState.ERROR}
 """A task in one of these holds no resources and never changes again."""
 
 TRANSITIONS: dict[TaskState, frozenset[TaskState]] = {
+    # ERROR says that the launch was invalid, so it cannot follow a start.
     TaskState.STAGING: _ANY_TIME | _LIVE | {TaskState.ERROR},
     TaskState.STARTING: _ANY_TIME | {TaskState.STARTING, TaskState.RUNNING},
     TaskState.RUNNING: _ANY_TIME | {TaskState.RUNNING},
+    # A kill is not taken back, but the task may still finish or fail before the signal reaches it.
     TaskState.KILLING: _ANY_TIME,
     # The agent came back: the task takes the state that the agent reports.
     TaskState.UNREACHABLE: _ANY_TIME | _LIVE,

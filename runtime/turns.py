@@ -228,6 +228,7 @@ class MessageLoop(ActorSystem):
             self._dead_letter(actor, sender, cause, message)
             self._schedule()
         elif isinstance(target, PortCell) and target.urgent and principal in TRUSTED:
+            # Only trusted peers get here, so a client cannot fill the queue that Raft depends on.
             if len(self._urgent) < self.settings.max_urgent:
                 self._urgent.append((target, sender, principal, cause, message))
                 self._schedule()
@@ -249,6 +250,7 @@ class MessageLoop(ActorSystem):
 
     def _link_lost(self, node: Node) -> None:
         listening: list[Cell | PortCell] = [cell for cell in self._ports if isinstance(cell.port, LinkListener)]
+        # The news is queued like a message, so that it comes after what the link has delivered.
         for cell in [*listening, *self.cells.values()]:
             waiting = self._urgent if isinstance(cell, PortCell) and cell.urgent else self._inbox
             waiting.append((LostLink(cell, node), Address(""), LOCAL, "", _NO_MESSAGE))
@@ -275,6 +277,7 @@ class MessageLoop(ActorSystem):
 
     def _turn(self) -> None:
         """Run one turn."""
+        # Raft's messages go first. Behind a long inbox its heartbeats would be late, and a busy leader be deposed.
         while self._urgent:
             self._handle_rare_entry(*self._urgent.popleft())
 
@@ -422,6 +425,7 @@ class MessageLoop(ActorSystem):
         is_late = name in self.cells and not self.alive()  # its last actor has ended, so the process is about to
         level = "info" if is_late else "warning"
         self._log(level, "dead_letter", {"to": name, "kind": kind, "sender": sender}, "", cause)
+        # A refusal is never refused, or two processes could send them back and forth for ever.
         if node_of(sender) and self.transport is not None and not isinstance(message, Refused):
             text = f"there is no actor {name!r} in {self._node()}"
             self.transport.send(sender, name, cause, Refused(reason="unknown-actor", text=text, about=kind))

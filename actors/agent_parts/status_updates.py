@@ -196,6 +196,7 @@ class StatusUpdates:
 
         ctx.persist(stream.record_key, self.streams.save(stream))
         if update is not None:
+            # The batch may hold an earlier update of this task, which must not be overtaken.
             self._send_waiting(ctx)
             ctx.send(self._registration.master, update)
             self._set_retry_timer(ctx)
@@ -206,6 +207,7 @@ class StatusUpdates:
         if has_failed and run.killed_by == SHUTDOWN:
             # An unknown exit status would count as the loss of a host.
             return replace(status, state=TaskState.KILLED, reason=Reason.NONE)
+        # A task that exits on a drain's warning has done what it was asked, so that must not count as its failure.
         if has_failed and ctx.now_us < run.evicted_until_us:
             run.killed_by = DRAIN
             status = replace(status, state=TaskState.KILLED)
@@ -217,6 +219,7 @@ class StatusUpdates:
         if not self._needs_whole_lifetime(run, lifetime):
             return replace(status, reason=Reason.AGENT_LIFETIME_REACHED)
 
+        # As an interruption, the task would start again on one rented host after another, and never finish.
         text = f"{status.message} at its time limit, which is the `lifetime` of the hosts of the pool {lifetime.pool}"
         return replace(status, state=TaskState.FAILED, reason=Reason.MAX_COMPLETION_TIME_REACHED, message=text)
 
@@ -306,6 +309,7 @@ class StatusUpdates:
         """Record that a task has fully terminated, and notify its framework unless that was removed."""
         self._release(ctx, run)
         framework = self._workload.frameworks[run.framework_id]
+        # A removed framework acknowledges nothing, so an update would be kept and repeated for ever.
         if framework.leaving:
             self._started.pop(run, None)
             left_us = framework.left_us or ctx.now_us
@@ -474,6 +478,7 @@ class StatusUpdates:
                 self._forget_stream(ctx, stream)
             return
 
+        # An acknowledgement that a crash loses only repeats an update, so it is not worth a sync of its own.
         if not self._is_save_scheduled:
             self._is_save_scheduled = True
             ctx.set_timer(SAVE_TIMER, SAVE_AFTER_US)

@@ -128,6 +128,7 @@ class Tasks:
         """Persist each task, then launch it. Tasks that are already known are skipped, and queued ones wait. `recorded`
         is the container of a single task whose turn has come, and whose record is on disk already."""
         framework_id = message.framework_id
+        # The id becomes a part of records' keys and of the sandbox's path.
         if id_error(framework_id) is not None:
             ctx.warn("bad_framework_id", framework=framework_id)
             return
@@ -164,6 +165,7 @@ class Tasks:
                 queue_head = task.task_id
 
             key = (framework.framework_id, task.task_id)
+            # The order may be a duplicate. A refusal would read as the end of the task that already has this id.
             if key in self._reports.streams.streams or task.task_id in framework.runs or key in self._queues.waiting:
                 continue
 
@@ -254,6 +256,7 @@ class Tasks:
         principal = framework.info.principal
         max_tasks = self._max_tasks
         count = workload.run_count + len(self._queues.waiting)
+        # Once half of the places are taken, each team is held to a share, so that one cannot lock the others out.
         is_shared = workload.access.enforced
         if count >= max_tasks or (is_shared and 2 * count >= max_tasks and workload.is_full_for(principal, max_tasks)):
             return f"The agent holds {count} tasks already (max_tasks)"
@@ -297,6 +300,7 @@ class Tasks:
     ) -> None:
         """Launch one command task of `order` in its own container."""
         assert task.command is not None
+        # A task's id can be used again after its end, so a random part keeps the runs' sandboxes and updates apart.
         container_id = recorded or run_id(task.task_id, ctx.rng.getrandbits(48))
         framework_id = framework.framework_id
         role = order.role
@@ -390,6 +394,7 @@ class Tasks:
         """The command has started. An unknown container is killed."""
         run = self._workload.containers.get(message.container_id)
         if run is None:
+            # Nobody counts its resources, so they will be given to other tasks.
             ctx.warn("unknown_container", container=message.container_id)
             ctx.send(CONTAINERIZER, KillContainer(message.container_id, 0))
             return
@@ -436,6 +441,7 @@ class Tasks:
         """Start the task's `max_completion_ms` timer, or resume it after a restart."""
         limit_us = run.task.max_completion_ms * 1_000
         if limit_us > 0:
+            # Counted from the recorded start, so that a restart of the agent does not extend the limit.
             since_us = run.stream.running_since_us or ctx.now_us
             self._workload.limited[run.stream.run_id] = run
             if run.task.warning is not None and not run.is_warned:
@@ -518,6 +524,7 @@ class Tasks:
         elif not (message.exit_status or message.signal or message.killed):
             self._apply_exit(ctx, message)
         else:
+            # A GPU that has vanished may be the cause, and then the failure is the host's and not the task's.
             self._health.after_count(ctx, message.container_id, partial(self._apply_exit, message=message))
 
     @timer(TERMINATED_TIMER)
@@ -551,6 +558,7 @@ class Tasks:
             outcome = exit_outcome(message, killed, started, overdue)
             if started and outcome.state is not TaskState.FINISHED:
                 sync_output(ctx, entry, message)
+            # Nobody repeats a task that has succeeded, so its files must outlast a power cut before that is reported.
             if outcome.state is TaskState.FINISHED and not message.has_left_nothing:
                 self._finish_after_sync(ctx, entry, outcome)
             else:

@@ -162,6 +162,8 @@ class FrameworkActor(CallbackActor):
         # An earlier run began a teardown, and ended before that was confirmed.
         if ending is not None and self.link.teardown is None:
             self._tear_down(ctx, ending.outcome)
+        # On disk before it is sent: after a crash, the same operation id finds the framework that the master may have
+        # created, instead of making a second one.
         ctx.persist(SUBSCRIPTION, self.subscription.record())
         self.subscription.subscribe(ctx)
 
@@ -241,6 +243,7 @@ class FrameworkActor(CallbackActor):
         for task_id in self.known.kills:
             self._resend_kill(ctx, task_id)
         if returning:
+            # A restarted driver does not know its tasks, so it cannot ask for them by name.
             ctx.send(self.link.leader, Reconcile(self.link.framework_id))
         self.known.reconcile_all(ctx)
 
@@ -282,6 +285,7 @@ class FrameworkActor(CallbackActor):
         if not self.offers.rescind_all(ctx):
             return
 
+        # The master may or may not have carried these out, so only the author can decide to ask again.
         text = "the connection to the master ended before it answered"
         for operation_id in operations:
             result = OperationResult(operation_id, ok=False, reason="unknown", text=text)
@@ -321,8 +325,10 @@ class FrameworkActor(CallbackActor):
             result = OperationResult(message.operation_id, ok=False, reason=message.reason, text=message.text)
             self.call(ctx, "on_operation", result)
         else:
+            # A refusal also ends the retries, which would only be refused again.
             self.roles.confirmed(message.operation_id)
             if message.about in (Accept.__name__, AcceptGang.__name__):
+                # An accept that is refused as a whole causes no updates, so its tasks would stay STAGING here.
                 self.known.reconcile_staging(ctx)
             ctx.warn("refused", about=message.about, reason=message.reason, text=message.text)
             self.call(ctx, "on_error", message.reason, message.text)
@@ -422,6 +428,7 @@ class FrameworkActor(CallbackActor):
     @timer("teardown-limit")
     def on_teardown_limit(self, ctx: Context, _rest: str) -> None:
         ctx.warn("teardown_unconfirmed", framework=self.link.framework_id)
+        # The teardown may have taken effect. The next run then starts a new framework, instead of failing as removed.
         ctx.persist(SUBSCRIPTION, replace(self.subscription.record(), ending=False, may_be_removed=True))
         self._end(ctx, "stopped; no master confirmed the teardown")
 

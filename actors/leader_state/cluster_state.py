@@ -311,6 +311,7 @@ class ClusterState:
         else:
             self.vacating.pop(entry.agent_id, None)
 
+        # The frameworks' answers were about the earlier plan, and say nothing about this one.
         if changed or entry.agent_id not in self.vacating:
             entry.answers.clear()
         return changed
@@ -404,6 +405,7 @@ class ClusterState:
         if entry is None:
             limit = self.settings.max_completed_tasks_per_framework
             entry = FrameworkEntry.of(self.next_number(), record, limit)
+            # Holders of the cluster's key have no limits per principal, so their tasks need not be measured.
             if record.info.principal not in TRUSTED:
                 entry.usage = self.usages.setdefault(record.info.principal, PrincipalUsage())
             self.frameworks[record.framework_id] = entry
@@ -557,6 +559,7 @@ class ClusterState:
             entry.shrink()
 
         self.completed.append(entry)
+        # The scheduler core must get the framework's resources back while it still knows the framework.
         self.flush()
         self.scheduling.remove_framework(entry.framework_id)
 
@@ -687,6 +690,7 @@ class ClusterState:
         """Count a task that has just finished in `longest_runs_us`."""
         owner = self.frameworks[task.framework_id].info.principal
         run_us = task.updated_us - task.launched_us
+        # Removing the entry first moves it to the end, so the owner who has been inactive longest is evicted.
         self.longest_runs_us[owner] = max(self.longest_runs_us.pop(owner, 0), run_us)
         if len(self.longest_runs_us) > MAX_LONGEST_RUNS:
             del self.longest_runs_us[next(iter(self.longest_runs_us))]
@@ -716,6 +720,7 @@ class ClusterState:
                 usage.task_bytes -= task.size_bytes
                 usage.update_bytes -= sum(map(update_bytes, waiting))
 
+        # An unreachable task may come back, so its id stays taken.
         if task.state is TaskState.UNREACHABLE:
             framework.unreachable[task.task_id] = task
             self.unreachable_on.setdefault(task.agent_id, {})[task] = None
@@ -748,6 +753,7 @@ class ClusterState:
     def _add_past(self, usage: PrincipalUsage, size_bytes: int) -> None:
         """Count an ended task or a refusal. Above the limit, evict down to half, from the largest frameworks."""
         usage.past_bytes += size_bytes
+        # Trimming measures all the principal's history. Going down to half keeps that from recurring with each task.
         limit_bytes = self.settings.max_task_bytes_per_principal // 4
         if not 0 < limit_bytes < usage.past_bytes:
             return

@@ -291,6 +291,7 @@ class Launches(TermPart):
                 rejection.reason, rejection.text = _RESCINDED[void_reason]
 
             outstanding = self.outstanding.get(offer_id)
+            # The id may be that of another framework's offer, about which this one must learn nothing.
             if outstanding is not None and outstanding.framework_id == framework.framework_id:
                 rejection.agent_id = outstanding.offer.agent_id
         return rejection
@@ -598,12 +599,15 @@ class Launches(TermPart):
                 secrets += (self.job_keys.issue_for_gang(framework, task.command),)
                 break
 
+        # The agent checks the launch against its own table, and with an older one it might drop an allowed task.
         agent.send_access(ctx, term, self.cluster.access)
         agent.send_keys(ctx, term, self.cluster.keys)
+        # The queued instances copy the last task and are not validated themselves, so one refusal drops them all.
         if grant.array is not None and len(tasks) == len(grant.array.tasks):
             grant.queued_indexes = self._queue_array(framework, grant, grant.array)
 
         self.composition.emit("tasks_added", ctx)
+        # A pool ends the hosts that are idle, and a service that runs on every host must not make one look busy.
         if not framework.is_on_every_host:
             agent.launched_us = ctx.now_us
         order = RunTasks(

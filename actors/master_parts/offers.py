@@ -133,11 +133,12 @@ class Offers(TermPart):
 
     def schedule_allocation(self, ctx: Context) -> None:
         """Schedule an allocation for after this turn's messages, because resources were freed."""
+        # A timer instead of a call, so that many ends in one turn cause one allocation, with larger offers.
         delay_us = ALLOCATION_LATE_US if ctx.sometimes("allocation-late") else 0
         self.timers.arm(ctx, "allocate", delay_us)
 
     def rescind_silently(self, ctx: Context, framework: FrameworkEntry) -> None:
-        """Rescind the offers of a closing connection, without notifying the framework."""
+        """Rescind the offers of a closing connection, without a message: its driver voids them by itself."""
         for outstanding in self.outstanding.void(self.outstanding.of_framework(framework.framework_id), "failover"):
             offer = outstanding.offer
             self.scheduling.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources)
@@ -339,6 +340,7 @@ class Offers(TermPart):
 
     def _send_to_framework(self, ctx: Context, framework_id: FrameworkId, offers: list[Offer]) -> None:
         framework = self.cluster.frameworks[framework_id]
+        # No scheduler runs for a dormant job. The offers stay outstanding until `send_outstanding` delivers them.
         if framework.is_dormant:
             self.cluster.wake(framework)
             return
@@ -395,6 +397,7 @@ class Offers(TermPart):
         for allocation in allocations:
             framework = self.cluster.frameworks.get(allocation.framework_id)
             if framework is not None and self.backoff.is_backed_off(allocation.framework_id, framework.info.principal):
+                # A gang needs all its hosts at once, so it could never use a single offer.
                 is_served = allocation.framework_id in served and not framework.wants_gang
                 if is_served or self.outstanding.count_of(allocation.framework_id):
                     self._defer(ctx, allocation)
@@ -404,7 +407,7 @@ class Offers(TermPart):
         return kept
 
     def _defer(self, ctx: Context, allocation: Allocation) -> None:
-        """Give an allocation back instead of offering it."""
+        """Give an allocation back instead of offering it, with a filter, or the next run would make it again."""
         self.scheduling.recover(
             allocation.framework_id,
             allocation.agent_id,
@@ -538,6 +541,7 @@ class Offers(TermPart):
 
         self.rescind(ctx, offer_ids, "timed-out", ctx.now_us + DEFAULT_REFUSE_MS * 1_000)
         for principal, frameworks in silent.items():
+            # The back-off also concerns the owner, who could otherwise hoard offers with one framework after another.
             own = [
                 framework for framework in self.cluster.framework_at.values() if framework.info.principal == principal
             ]
@@ -555,7 +559,7 @@ class Offers(TermPart):
         changed = self.backoff.answered(framework.framework_id, framework.info.principal)
         if used:
             changed |= self.backoff.used(framework.framework_id)
-        elif not refuse_us:
+        elif not refuse_us:  # without a filter the same offer comes straight back, which can keep the leader busy
             changed |= self.backoff.declined(framework.framework_id, ctx.now_us)
 
         if changed:

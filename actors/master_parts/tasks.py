@@ -91,6 +91,7 @@ class Tasks(TermPart):
 
         framework = self.cluster.frameworks.get(message.framework_id)
         if framework is None:
+            # The agent has missed the framework's removal. Nobody would ever acknowledge this update.
             ctx.send(agent.address, ShutdownFramework(self.term.number, message.framework_id))
             return None
         if status.state not in validation.REPORTED_STATES or status.agent_id not in (agent.agent_id, ""):
@@ -139,6 +140,7 @@ class Tasks(TermPart):
         update: Update,
     ) -> bool:
         """Apply an update to the tables. Returns whether all earlier updates have arrived."""
+        # Resources follow the newest state, so a framework that is slow to acknowledge keeps none from the others.
         latest = _REPORTED.get(update.latest_state, status.state)
         previous_change = task.history[-1]
         _, previous_state, _, _ = previous_change
@@ -199,6 +201,7 @@ class Tasks(TermPart):
         if task.acknowledged and covers_update(task.acknowledged, update_id):
             return False
 
+        # An acknowledgement covers all earlier updates. One that was passed on after a gap would bury the lost one.
         is_next = not predecessor_id or predecessor_id == task.acknowledged
         for cached in waiting:
             if cached.update_id == update_id:
@@ -265,6 +268,7 @@ class Tasks(TermPart):
         agent = self.cluster.agents.get(message.agent_id)
         if agent is None or not agent.connected:
             return  # the agent repeats the update when it is back
+        # Passed on also for a task that this leader has forgotten: the agent may have missed the first one.
         ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, message.task_id, message.update_id))
         self._acknowledge(framework, message.agent_id, message.task_id, message.update_id)
 
@@ -317,6 +321,7 @@ class Tasks(TermPart):
 
     @handles(ExecutorLost, sender=Sender.AGENT)
     def on_executor_lost(self, ctx: Context, agent: AgentEntry, message: ExecutorLost) -> None:
+        # For a task that was on its way, the agent starts the executor again, which then still needs its resources.
         if not self.cluster.will_restart(agent, message.framework_id, message.executor_id):
             self.cluster.forget_executor(agent, message.framework_id, message.executor_id)
             self.offers.schedule_allocation(ctx)

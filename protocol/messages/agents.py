@@ -53,7 +53,7 @@ class RegisterAgent(Message, frozen=True):
     executors: All[ExecutorReport] = ()
     frameworks: All[tuple[Id[FrameworkId], FrameworkInfo]] = ()
     attempt: int = 0
-    """A new random number for each attempt, echoed in the reply."""
+    """A new random number for each attempt, echoed in the reply. A counter would repeat itself after a restart."""
     term: Term = Term(0)
     """The leader's term, as far as the agent knows. A leader of another term refuses the message: if long delayed, it
     may describe the agent as it was before a registration in an intermediate term."""
@@ -244,7 +244,8 @@ class Ping(Message, frozen=True):
 
 
 class RunTasks(Message, frozen=True):
-    """Launch these tasks of one framework. Acted on only if `term` is not older than one seen before."""
+    """Launch these tasks of one framework. Acted on only if `term` is not older than one seen before, because the
+    newer leader may have given the same resources to other tasks."""
 
     term: Term
     framework_id: Id[FrameworkId]

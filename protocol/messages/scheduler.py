@@ -31,7 +31,8 @@ EXPIRED = "Framework has been removed: it was disconnected for longer than its f
 
 
 class Subscribe(Message, frozen=True):
-    """Subscribes a new framework or, with an id, resubscribes an existing one. The newest connection wins."""
+    """Subscribes a new framework or, with an id, resubscribes an existing one. The newest connection wins, because
+    the master may not have noticed yet that the previous process is dead."""
 
     info: FrameworkInfo
     framework_id: Id[FrameworkId] = FrameworkId("")
@@ -67,7 +68,7 @@ class AcceptGang(Message, frozen=True):
 
 
 class Decline(Message, frozen=True):
-    """Give these offers back. Ids that are no longer valid are ignored."""
+    """Give these offers back. Ids that are no longer valid are ignored, since a Rescind may be on its way."""
 
     framework_id: Id[FrameworkId]
     offer_ids: Many[Id[OfferId]]

@@ -288,6 +288,7 @@ class _Run:
                 if host in state.open and not host.is_plain:
                     self.visit(host, only_reserved=True)
 
+        # No event may come for the jobs that the budget has left out, so a run with a larger budget must follow.
         if self._is_cut_short:
             state.dirty.update(dict.fromkeys(candidates))
             state.wake_at(state.now_us + DEEP_RUN_US)
@@ -383,6 +384,7 @@ class _Run:
 
     def _search(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
         """The offers for declared demand."""
+        # Free room only shrinks during a run, so after one search has failed, all equal searches would fail too.
         signature = self.state.search_signature(job)
         if awaits_workers(self.state, job):
             if not (job.fits_beside_workers or self._is_out_of_work(job.user)):

@@ -140,7 +140,7 @@ class Task(Value, frozen=True):
     """One task to launch. Exactly one of `command` and `executor` is set. (Mesos: TaskInfo)"""
 
     task_id: Id[TaskId]
-    """An id that none of the framework's live or unreachable tasks has."""
+    """An id that none of the framework's live or unreachable tasks has. An unreachable one may come back."""
     resources: Resources
     """Its part of the offers, which it holds until it ends."""
     command: Command | None = None

@@ -620,7 +620,7 @@ class Agent(Actor):
             message = replace(message, text=message.text.replace("this host", f"the host {self.settings.hostname}"))
         if message.reason in ("full", "fetch-full"):
             self.disk.on_refused(ctx, message)
-        elif message.reason == "host":
+        elif message.reason in ("host", "expired"):
             ctx.send_at_once(HEALTH, CheckHost())
             self.health.after_count(ctx, message.container_id, partial(self.tasks.on_launch_failed, message=message))
         else:

@@ -19,6 +19,7 @@ class NamedChange(NamedTuple):
     time_us: int
     state: str
     reason: str
+    """A `Reason`, or else a `Notice`."""
     message: str
 
 

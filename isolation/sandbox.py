@@ -24,7 +24,6 @@ from ..protocol.ids import Address, ContainerId, OperationId, Principal
 from ..protocol.messages.base import Message
 from ..protocol.messages.bounds import MAX_FEW
 from ..protocol.messages.containers import (
-    ASK_LATER,
     CURVE,
     MAX_LISTINGS,
     AddSamples,
@@ -70,7 +69,7 @@ def list_files(sandbox: str, request: ListFiles) -> FileList:
         problem = "it leads out of the sandbox" if error.errno == errno.EXDEV else error.strerror
     except ValueError:
         problem = "the path has a NUL character, or `after` is not the `next` of a page"
-    return FileList(request.operation_id, error=f"path: cannot list {request.path!r:.200}: {problem}")
+    return FileList(request.operation_id, error=f"path: cannot list {request.path!r:.200}: {problem}", problem="path")
 
 
 def list_directory(sandbox: str, path: str, limit: int, after: bytes = b"") -> tuple[tuple[DirectoryEntry, ...], bytes]:
@@ -146,7 +145,7 @@ MAX_READ_BYTES = PIECE_BYTES
 """Maximum file bytes per reply."""
 MAX_WAITING_READS = 1_000
 """Reads that may wait for a team's thread."""
-TOO_MANY_READS = f"{MAX_WAITING_READS} reads of these files are waiting; {ASK_LATER}"
+TOO_MANY_READS = f"{MAX_WAITING_READS} reads of these files are waiting; ask again later"
 
 MAX_PATH_BYTES = 4_096
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
@@ -191,7 +190,7 @@ def read_files(sandbox: str, request: ReadFile) -> FileData:
     try:
         piece = read_piece(sandbox, request.path, request.offset_bytes, request.length_bytes)
     except ReadError as error:
-        return FileData(request.operation_id, request.offset_bytes, 0, error=str(error))
+        return FileData(request.operation_id, request.offset_bytes, 0, error=str(error), problem="path")
     answer = replace(piece, operation_id=request.operation_id, boot_id=_BOOT_ID)
     if request.wants_digest:
         return replace(answer, data=b"", digest=hashlib.sha256(answer.data).hexdigest())
@@ -275,7 +274,9 @@ class FileSandbox:
         if not message.team_name:
             self._outlet.send(sender, self._read(message))
         elif self._readers.unfinished(message.team_name) >= MAX_WAITING_READS:
-            self._outlet.send(sender, FileData(message.operation_id, message.offset_bytes, 0, error=TOO_MANY_READS))
+            self._outlet.send(
+                sender, FileData(message.operation_id, message.offset_bytes, 0, error=TOO_MANY_READS, problem="busy")
+            )
         else:
             self._readers.run(partial(self._read, message), partial(self._outlet.send, sender), message.team_name)
 
@@ -287,7 +288,9 @@ class FileSandbox:
 
         answer = self._read_curve(sandbox, message) if message.path == CURVE else read_files(sandbox, message)
         if answer.error and not self._is_readable(sandbox):
-            return replace(answer, error=removal_error(self._removals.find(sandbox, message.container_id)))
+            return replace(
+                answer, error=removal_error(self._removals.find(sandbox, message.container_id)), problem="removed"
+            )
         return answer
 
     def _read_curve(self, sandbox: str, message: ReadFile) -> FileData:
@@ -325,7 +328,9 @@ class FileSandbox:
             if self._is_readable(sandbox):  # asked afterwards, since a removal may have begun during the listing
                 return listing
             return FileList(
-                message.operation_id, error=removal_error(self._removals.find(sandbox, message.container_id))
+                message.operation_id,
+                error=removal_error(self._removals.find(sandbox, message.container_id)),
+                problem="removed",
             )
 
         def reply(answer: FileList) -> None:
@@ -334,7 +339,11 @@ class FileSandbox:
 
         self._listings += 1
         if self._listings > MAX_LISTINGS:
-            reply(FileList(message.operation_id, error=f"{MAX_LISTINGS} listings are waiting; {ASK_LATER}"))
+            reply(
+                FileList(
+                    message.operation_id, error=f"{MAX_LISTINGS} listings are waiting; ask again later", problem="busy"
+                )
+            )
         else:
             self._threads.run(work, reply, f"list {message.framework_id}")  # a large one delays no other
 

@@ -55,8 +55,23 @@ class Source(enum.StrEnum):
 
 LATEST_STATE = "Reconciliation: Latest task state"
 """Mesos' message in the answer about a task that the master knows."""
-IDLE_WARNING = "Idle, and will be ended"
-"""The beginning of the message with which an agent warns of a task's idle limit."""
+
+
+class Notice(enum.StrEnum):
+    """What the message of an update is about, where `Reason` does not say it. These are no members of `Reason`, because
+    a program of the previous release could not read an update with a new reason."""
+
+    NONE = ""
+    IDLE_WARNING = "IDLE_WARNING"
+    """The task will be ended at its idle limit."""
+    IDLE_UNMEASURED = "IDLE_UNMEASURED"
+    """The task's idle limit has no effect."""
+    ONLY_LOOPBACK = "ONLY_LOOPBACK"
+    """The task listens only on loopback, so its listed address refuses clients."""
+    NO_VOLUME = "NO_VOLUME"
+    """No volume is mounted where the task's image keeps its data."""
+    LAUNCH_EXPIRED = "LAUNCH_EXPIRED"
+    """The host lost touch with the leader during the launch, and has started nothing."""
 
 
 class Reason(enum.StrEnum):

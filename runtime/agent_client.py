@@ -18,9 +18,6 @@ from ..protocol.ids import Address, FrameworkId
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import Query, QueryResult
 from ..protocol.messages.containers import (
-    ASK_LATER,
-    NOT_SAVED,
-    REMOVED,
     DirectoryEntry,
     FileData,
     FileList,
@@ -121,10 +118,10 @@ class SandboxClient:
             raise MesosActorError(f"the agent refused: {answer.text if isinstance(answer, Refused) else answer}")
         if answer.error and self._task["state"] == TaskState.STAGING:
             raise NotFound(not_started_text(self.task_id))
-        if answer.error == NOT_SAVED:
+        if answer.problem == "not-saved":
             raise ResultLost(f"{subject}: {answer.error}{await self._when_host_left()}")
         if answer.error:
-            error = ResultLost if answer.error.startswith(REMOVED) else NotFound
+            error = ResultLost if answer.problem == "removed" else NotFound
             raise error(f"{subject}: {answer.error}")
         return answer
 
@@ -207,7 +204,7 @@ class SandboxClient:
         if answer is None:
             return await self.client.read_saved(of_leader)
         # A new agent at the same address knows neither the sandbox nor its owner.
-        if not isinstance(answer, FileData | FileList) or answer.error.startswith(REMOVED):
+        if not isinstance(answer, FileData | FileList) or answer.problem == "removed":
             return await self._find_saved(of_leader) or answer
         self._is_saved = False
         return answer
@@ -219,7 +216,7 @@ class SandboxClient:
             answer = await self.client.read_saved(request)
         except (InvalidInput, Unavailable):  # the caller reports what happened at the agent
             return None
-        return answer if isinstance(answer, FileData | FileList) and answer.error != NOT_SAVED else None
+        return answer if isinstance(answer, FileData | FileList) and answer.problem != "not-saved" else None
 
     async def _ask_agent(self, request: ReadFile | ListFiles) -> Message | None:
         """Return None if the agent has left the cluster."""
@@ -377,7 +374,7 @@ class SandboxClient:
 
 def _is_busy(answer: Message) -> bool:
     if isinstance(answer, FileData | FileList):
-        return answer.error.endswith(ASK_LATER)
+        return answer.problem == "busy"
     return isinstance(answer, Refused) and answer.reason == "full"
 
 

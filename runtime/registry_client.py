@@ -46,6 +46,7 @@ class MasterStatus(msgspec.Struct, frozen=True):
     description: MemberDescription | None
     problem: str = ""
     """`no answer`, or the text of its refusal."""
+    has_refused: bool = False
 
 
 class RegistryText(msgspec.Struct, frozen=True):
@@ -85,7 +86,7 @@ async def describe(client: Client) -> list[MasterStatus]:
         names = sorted({name for master in known for name in _named_by(master)} - asked)
     answered = [standing for standing in found.values() if standing.description is not None]
     if not answered:
-        refusals = [standing.problem for standing in found.values() if standing.problem != "no answer"]
+        refusals = [standing.problem for standing in found.values() if standing.has_refused]
         if refusals:
             raise MesosActorError(f"the masters refuse to report their state: {refusals[0]}")
         raise Unavailable(f"no master answered within {_patience_s(client):g} s at {', '.join(found)}; {client.hint()}")
@@ -112,7 +113,7 @@ async def _describe(client: Client, name: str) -> MasterStatus:
     answer = await client.ask(_registry(name), message, message.operation_id, _patience_s(client))
     if isinstance(answer, MemberDescription):
         return MasterStatus(answer.name, answer)
-    return MasterStatus(name, None, "no answer" if answer is None else _words(answer))
+    return MasterStatus(name, None, "no answer" if answer is None else _words(answer), has_refused=answer is not None)
 
 
 def _words(answer: Message) -> str:

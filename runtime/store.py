@@ -26,7 +26,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from ..protocol.errors import DiskFull, LocalError, StorageError
+from ..protocol.errors import DiskFull, LocalError, StorageError, StoreDamaged
 from ..protocol.messages.base import Record
 from ..transport.codec import decode_record, encode_record
 from .storage.high_water import MARK_BYTES, decode_mark, encode_mark
@@ -36,6 +36,7 @@ SCHEMA_VERSION = 2
 APPLICATION_ID = 0x6D616374
 """In the file's header, so that no other program's database is taken for ours ("mact")."""
 MARK_ENDING = ".mark"
+_DAMAGE = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
 REPAIR = (
     "restore it from a backup, or start with empty state: move away this file and the files whose names begin with "
     "its name"
@@ -99,7 +100,7 @@ class Seals:
         kept = {key: seal for (owner, key), seal in self._of.items() if owner == actor}
         wrong = [key for key, seal in kept.items() if key not in found or self.of(actor, key, found[key]) != seal]
         if wrong or len(kept) != len(found):
-            raise StorageError(
+            raise StoreDamaged(
                 f"{path}: is damaged: {_list_records(wrong)} of {actor!r} are not as they were written; {REPAIR}"
             )
 
@@ -209,11 +210,11 @@ def verify_store(path: Path) -> Seals | None:
             )
         found: str = database.execute("PRAGMA quick_check(1)").fetchone()[0]
         if found != "ok":
-            raise StorageError(f"{path}: is damaged ({' '.join(found.split())}); {REPAIR}")
+            raise StoreDamaged(f"{path}: is damaged ({' '.join(found.split())}); {REPAIR}")
         if tables:
             return _verify_records(database, path)
         if commits := read_mark(path)[1]:
-            raise StorageError(f"{path}: is gone or empty, and {commits} transactions were safe in it; {REPAIR}")
+            raise StoreDamaged(f"{path}: is gone or empty, and {commits} transactions were safe in it; {REPAIR}")
         return None
 
 
@@ -224,16 +225,16 @@ def _verify_records(database: sqlite3.Connection, path: Path) -> Seals:
         (_read_summary(row[4]) for row in rows), key=lambda summary: summary[1], default=NEVER
     )
     if not commits:
-        raise StorageError(f"{path}: is damaged: no summary of its records is left; {REPAIR}")
+        raise StoreDamaged(f"{path}: is damaged: no summary of its records is left; {REPAIR}")
     seals = Seals(store, commits)
     damaged = [f"{actor}/{key}" for actor, key, record, seal, _ in rows if not seals.add_row(actor, key, record, seal)]
     if damaged:
-        raise StorageError(f"{path}: is damaged: {_list_records(damaged)} are not as they were written; {REPAIR}")
+        raise StoreDamaged(f"{path}: is damaged: {_list_records(damaged)} are not as they were written; {REPAIR}")
     _check_end(path, seals)
     if (seals.count(), seals.total) != (records, total):
         missing = records - seals.count()
         what = f"{missing} of its records are missing" if missing > 0 else "former records are in it again"
-        raise StorageError(f"{path}: is damaged: {what}; {REPAIR}")
+        raise StoreDamaged(f"{path}: is damaged: {what}; {REPAIR}")
     return seals
 
 
@@ -258,11 +259,11 @@ def _check_end(path: Path, seals: Seals) -> None:
     if not store:
         return
     if store != seals.store:
-        raise StorageError(
+        raise StoreDamaged(
             f"{path}: is another store than the one that {mark_path(path).name} was written for; {REPAIR}"
         )
     if commits > seals.commits:
-        raise StorageError(
+        raise StoreDamaged(
             f"{_end_of_log(path)}: the last {commits - seals.commits} of {commits} transactions are missing; {REPAIR}"
         )
 
@@ -606,7 +607,8 @@ def _open_database(path: Path) -> tuple[sqlite3.Connection, Seals, MarkFile]:
     except sqlite3.Error as error:
         if lacks_room(path, error):
             raise _no_room(path) from error
-        raise StorageError(_error_text(path, error)) from error
+        kind = StoreDamaged if _name_of(error).startswith(_DAMAGE) else StorageError
+        raise kind(_error_text(path, error)) from error
     mark.set(seals)
     return database, seals, mark
 
@@ -625,7 +627,7 @@ def _error_text(path: Path, error: sqlite3.Error) -> str:
     name = _name_of(error)
     if name.startswith("SQLITE_IOERR"):
         return f"{path}: the disk reports an error ({name}); check its health and free space, then start again"
-    if name.startswith(("SQLITE_CORRUPT", "SQLITE_NOTADB")):
+    if name.startswith(_DAMAGE):
         return f"{path}: is damaged ({error}); {REPAIR}"
     if name.startswith(("SQLITE_READONLY", "SQLITE_CANTOPEN", "SQLITE_PERM")):
         return f"{path}: cannot be written ({error}); check the owner and mode of the file and its directory"

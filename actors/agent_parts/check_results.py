@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.messages.containers import ONLY_LOOPBACK, ProbeResult
+from ...protocol.messages.containers import ProbeResult
 from ...protocol.messages.records import CheckState
 from ...protocol.messages.values import GENERAL, HEALTH, Check, CheckStatus, Status, Task
 from ...protocol.task_state import TERMINAL, TaskState
@@ -22,11 +22,10 @@ def after_probe(state: CheckState, check: Check, result: ProbeResult, running_ms
     if check.passes(result.code):
         return replace(state, is_ready=True, readiness_failures=0), "" if state.is_ready else "Readiness check passed"
     failures = state.readiness_failures + 1
-    is_on_loopback = ONLY_LOOPBACK in result.text
     # A slow server binds its port only after its refusals have been reported.
-    has_new_cause = failures > check.consecutive_failures and is_on_loopback and not state.is_on_loopback
+    has_new_cause = failures > check.consecutive_failures and result.is_on_loopback and not state.is_on_loopback
     if failures == check.consecutive_failures or has_new_cause:
-        failed = replace(state, is_ready=False, readiness_failures=failures, is_on_loopback=is_on_loopback)
+        failed = replace(state, is_ready=False, readiness_failures=failures, is_on_loopback=result.is_on_loopback)
         return failed, f"Readiness check failed: {result.text}"
     return replace(state, readiness_failures=failures), ""
 
@@ -40,6 +39,7 @@ def _after_health_probe(
     if not state.has_passed and running_ms < check.grace_ms:
         return state, ""
     failures = state.health_failures + 1
+    # The history stores no other sign of a kill by a health check, so `is_failure` looks for the first three words.
     text = f"Health check failed ({failures} of {check.consecutive_failures}): {result.text}"
     is_fatal = failures >= check.consecutive_failures
     return replace(state, health_failures=failures, fatal_failure=text if is_fatal else ""), text

@@ -11,7 +11,7 @@ from ...protocol.ids import Address, ContainerId
 from ...protocol.messages.containers import LISTENERS, ProbeResult, StartCheck
 from ...protocol.messages.values import READINESS, TCP, Check
 from ...protocol.senders import Sender
-from ...protocol.task_state import TaskState
+from ...protocol.task_state import Notice, TaskState
 from ..actor import SECOND_US, Context, handles
 from ..composition import on_event, timer
 from ..task_ports import main_port, unchecked_port
@@ -67,7 +67,7 @@ class Checks:
         if run is None or run.stream.checks is None:
             return
         if result.purpose == LISTENERS:
-            self._reports.send_state(ctx, run, TaskState.RUNNING, result.text)
+            self._reports.send_state(ctx, run, TaskState.RUNNING, result.text, Notice.ONLY_LOOPBACK)
             return
 
         check = run.stream.checks.image_check or run.task.checks()[result.purpose]

@@ -19,7 +19,7 @@ from ...protocol.environment import GANG_SIZE
 from ...protocol.ids import ContainerId, FrameworkId, TaskId
 from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.containers import Usage
-from ...protocol.task_state import IDLE_WARNING, TaskState
+from ...protocol.task_state import Notice, TaskState
 from ..actor import SECOND_US, Context
 from ..composition import on_event, timer
 from .client_requests import ClientRequests
@@ -73,7 +73,7 @@ class _Watch(msgspec.Struct):
     run: TaskRun
     began_us: int
     active_us: int
-    message: str
+    notice: Notice
     """What its last update has said about the limit."""
     warned_us: int | None = None
     measured_us: int = 0
@@ -180,19 +180,22 @@ class IdleLimits:
             if ctx.now_us >= watch.warned_us + notice_us and idle_us >= run.task.idle_limit_ms * 1_000:
                 self._kill(ctx, run)
         elif idle_us > max(0, run.task.idle_limit_ms * 1_000 - notice_us):
-            text = f"{IDLE_WARNING} {exact_text(notice_us // 1_000)} after this warning unless it is used"
-            if self._tell(ctx, watch, text):
+            text = f"Idle, and will be ended {exact_text(notice_us // 1_000)} after this warning unless it is used"
+            if self._tell(ctx, watch, Notice.IDLE_WARNING, text):
                 watch.warned_us = ctx.now_us
         else:
             lacks_reading = bool(run.gpus) and self._gpu_use.of(run.container_id, ctx.now_us) is None
-            self._tell(ctx, watch, UNMEASURED if lacks_reading and ctx.now_us > watch.began_us + MAX_AGE_US else "")
+            if lacks_reading and ctx.now_us > watch.began_us + MAX_AGE_US:
+                self._tell(ctx, watch, Notice.IDLE_UNMEASURED, UNMEASURED)
+            else:
+                self._tell(ctx, watch, Notice.NONE, "")
 
-    def _tell(self, ctx: Context, watch: _Watch, message: str) -> bool:
+    def _tell(self, ctx: Context, watch: _Watch, notice: Notice, message: str) -> bool:
         """Give the task this message, unless too many of its updates are unacknowledged. Returns whether it has it."""
-        if message != watch.message and len(watch.run.stream.pending) < WINDOW:
-            watch.message = message
-            self._reports.send_state(ctx, watch.run, TaskState.RUNNING, message)
-        return message == watch.message
+        if notice != watch.notice and len(watch.run.stream.pending) < WINDOW:
+            watch.notice = notice
+            self._reports.send_state(ctx, watch.run, TaskState.RUNNING, message, notice)
+        return notice == watch.notice
 
     def _kill(self, ctx: Context, run: TaskRun) -> None:
         ctx.log("idle_limit_reached", task=run.task.task_id, framework=run.framework_id)
@@ -202,5 +205,6 @@ class IdleLimits:
 
 def _begin_watch(run: TaskRun, now_us: int) -> _Watch:
     """A warning from before the agent's restart must be withdrawn."""
-    message = next((message for _, _, _, message in reversed(run.stream.history)), "")
-    return _Watch(run, now_us, now_us, message if message.startswith((IDLE_WARNING, UNMEASURED)) else "")
+    reason = next((reason for _, _, reason, _ in reversed(run.stream.history)), "")
+    is_about_limit = reason in (Notice.IDLE_WARNING, Notice.IDLE_UNMEASURED)
+    return _Watch(run, now_us, now_us, Notice(reason) if is_about_limit else Notice.NONE)

@@ -20,7 +20,7 @@ from ...protocol.messages.containers import ContainerExited, ContainerFailed, La
 from ...protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
 from ...protocol.messages.values.commands import OOM_KILLS_PROCESS
 from ...protocol.ownership import TRUSTED
-from ...protocol.task_state import Reason, TaskState
+from ...protocol.task_state import Notice, Reason, TaskState
 from ...protocol.validation.network import BRIDGE
 
 
@@ -93,6 +93,8 @@ class TaskOutcome(msgspec.Struct, frozen=True, gc=False):
     signal: int | None = None
     statistics: Statistics | None = None
     """The container's total resource usage, if it was measured."""
+    notice: Notice = Notice.NONE
+    taken_port: int = 0
 
 
 def task_error(task: Task) -> str | None:
@@ -294,8 +296,9 @@ def failure_outcome(failed: ContainerFailed, killed: bool) -> TaskOutcome:
         return TaskOutcome(TaskState.KILLED, Reason.TASK_KILLED_DURING_LAUNCH, failed.text)
     reason = _FAILURES.get(failed.reason, Reason.CONTAINER_LAUNCH_FAILED)
     # Not the task's fault, so another agent can run it. (If the task itself fills the disk: `fetch-full`.)
-    state = TaskState.DROPPED if failed.reason in ("host", "full", "port") else TaskState.FAILED
-    return TaskOutcome(state, reason, failed.text)
+    state = TaskState.DROPPED if failed.reason in ("host", "expired", "full", "port") else TaskState.FAILED
+    notice = Notice.LAUNCH_EXPIRED if failed.reason == "expired" else Notice.NONE
+    return TaskOutcome(state, reason, failed.text, notice=notice, taken_port=failed.port)
 
 
 def absent_outcome(started: bool) -> TaskOutcome:

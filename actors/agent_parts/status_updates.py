@@ -23,7 +23,7 @@ from ...protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, Exec
 from ...protocol.messages.values import InstanceEnd, Status, TaskReport
 from ...protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN
 from ...protocol.senders import Sender
-from ...protocol.task_state import Reason, Source, TaskState
+from ...protocol.task_state import Notice, Reason, Source, TaskState
 from ...protocol.validation.task_queue import indexes_error
 from ..actor import Context, handles
 from ..composition import Composition, timer
@@ -101,10 +101,12 @@ class StatusUpdates:
     def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
         self._max_streams = settings.max_tasks * MAX_STREAMS_PER_TASK
 
-    def send_state(self, ctx: Context, run: TaskRun, state: TaskState, message: str = "") -> None:
+    def send_state(
+        self, ctx: Context, run: TaskRun, state: TaskState, message: str = "", notice: Notice = Notice.NONE
+    ) -> None:
         """Send a reliable, non-terminal update, unless the task's framework was removed."""
         if not self._workload.frameworks[run.framework_id].leaving:
-            self._send_outcome(ctx, run, TaskOutcome(state, Reason.NONE, message))
+            self._send_outcome(ctx, run, TaskOutcome(state, Reason.NONE, message, notice=notice))
 
     def report_start(self, ctx: Context, run: TaskRun) -> None:
         """Send RUNNING. For an instance of an array, do so only if it has not finished by the next batch."""
@@ -162,6 +164,8 @@ class StatusUpdates:
             statistics=outcome.statistics,
             group_executor=run.task.group_executor,
             outdated=outdated,
+            notice=outcome.notice,
+            taken_port=outcome.taken_port,
         )
         if stream.checks is not None:
             status = replace(status, changed_check=changed_check)

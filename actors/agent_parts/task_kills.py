@@ -20,7 +20,7 @@ from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId
 from ...protocol.messages.agents import KillTaken, KillTask, ShutdownExecutor, ShutdownFramework
 from ...protocol.messages.containers import KillContainer
 from ...protocol.senders import Sender
-from ...protocol.task_state import IDLE_WARNING, Reason, TaskState
+from ...protocol.task_state import Notice, Reason, TaskState
 from ..actor import Context, handles
 from ..composition import timer
 from .executors import Executors
@@ -72,8 +72,8 @@ def idle_notice(run: TaskRun) -> str:
     if not run.stream.history:
         return ""
 
-    told_us, _, _, message = run.stream.history[-1]
-    if message.startswith(IDLE_WARNING) and run.traffic_us < told_us:
+    told_us, _, reason, message = run.stream.history[-1]
+    if reason == Notice.IDLE_WARNING and run.traffic_us < told_us:
         return f"{run.task.task_id}: {message}"
     return ""
 

@@ -31,7 +31,7 @@ from ...protocol.messages.values import NO_LIMITS, Command, Task
 from ...protocol.ownership import DRAIN, TRUSTED
 from ...protocol.resources.ranges import contains
 from ...protocol.senders import Sender
-from ...protocol.task_state import Reason, TaskState
+from ...protocol.task_state import Notice, Reason, TaskState
 from ...protocol.validation.mounts import describe_unmounted
 from ..actor import Context, handles
 from ..composition import timer
@@ -433,7 +433,7 @@ class Tasks:
         if task.has_checks or image_check or unchecked_port(task, framework):
             run.stream.checks = CheckState(image_check=image_check)
         if warning:
-            self._reports.send_state(ctx, run, TaskState.RUNNING, warning)
+            self._reports.send_state(ctx, run, TaskState.RUNNING, warning, Notice.NO_VOLUME)
         else:
             self._reports.report_start(ctx, run)
 

@@ -230,7 +230,7 @@ class UpdateStreams:
             stream.healthy = status.healthy
         if status.state is TaskState.RUNNING and not stream.running_since_us:
             stream.running_since_us = now_us
-        note(stream.history, now_us, status.state, status.reason, status.message)
+        note(stream.history, now_us, status.state, status.reason or status.notice, status.message)
         if name:
             if stream.received is None:
                 stream.received = deque(maxlen=MAX_RECEIVED)

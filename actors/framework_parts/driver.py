@@ -24,7 +24,6 @@ from ...protocol.messages.exec_sessions import SignalContainer
 from ...protocol.messages.records import MAX_KEPT_BYTES, USER_KEY, SubscriptionRecord, UserRecord
 from ...protocol.messages.scheduler import (
     ASK_ELSEWHERE,
-    EXPIRED,
     Accept,
     AcceptGang,
     AgentLost,
@@ -312,7 +311,7 @@ class FrameworkActor(CallbackActor):
 
         if message.reason in (*ASK_ELSEWHERE, "unknown-actor"):  # the latter while a master shuts down
             self._follow_redirect(ctx, message.leader)
-        elif message.text == EXPIRED and self.author.is_attended:
+        elif message.has_expired and self.author.is_attended:
             if message.operation_id == self.subscription.operation_id:  # else it answers a repetition
                 self.absence.expire(ctx)
         elif message.fatal and not is_about_other_framework:

@@ -140,7 +140,7 @@ class OfferBook:
         status = message.status
         reason = _REASONS.get(status.state, "unknown")
         self.requests.operations.pop(status.operation_id, None)
-        result = OperationResult(status.operation_id, not reason, reason, status.text)
+        result = OperationResult(status.operation_id, not reason, reason, status.text, cause=status.cause)
         if not self.link.is_stopping() and self.link.call(ctx, "on_operation", result) and status.version:
             self.link.send_to_leader(AcknowledgeOperation(self.link.framework_id, status.agent_id, status.version))
 

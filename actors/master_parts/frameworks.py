@@ -136,7 +136,7 @@ class Frameworks(TermPart):
         subject = ("subscribe", owner, message.operation_id or request.sender)
         problem = validation.framework_error(message.info, message.suppressed_roles, owner)
         if problem:
-            reason = "unauthorized" if "principal" in problem else "invalid"
+            reason = "invalid" if message.info.principal in ("", owner) else "unauthorized"
             self.replies.refuse(ctx, request.sender, message, reason, problem, fatal=True)
         elif message.framework_id:
             self._subscribe_again(ctx, request, message)
@@ -568,8 +568,10 @@ class Frameworks(TermPart):
     def _refuse_removed(self, ctx: Context, request: PendingRequest, text: str = "Framework has been removed") -> None:
         """Refuse a request because the framework was removed."""
         if isinstance(request.message, Subscribe) and self.portions.has_expired(request.message.framework_id):
-            text = EXPIRED
-        self.replies.refuse(ctx, request.sender, request.message, "removed", text, fatal=True)
+            refusal = Refused("removed", EXPIRED, fatal=True, about=Subscribe.__name__, has_expired=True)
+            ctx.send(request.sender, replace(refusal, operation_id=request.message.operation_id))
+        else:
+            self.replies.refuse(ctx, request.sender, request.message, "removed", text, fatal=True)
 
     def _end_connection(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Clean up after a framework's connection: it can no longer receive messages or reply."""

@@ -412,7 +412,8 @@ class Launches(TermPart):
         """Apply a resource operation to what is left of the offers."""
         if isinstance(target, _Rejection):
             text = target.text.replace("Task launched", "Operation attempted")
-            self.operations.refuse(ctx, framework, operation, text)
+            cause = "offers" if target.reason is Reason.INVALID_OFFERS else ""
+            self.operations.refuse(ctx, framework, operation, text, cause)
             return
 
         conversion = self.operations.on_offer(ctx, framework, target.agent, target.role, target.rest, operation)

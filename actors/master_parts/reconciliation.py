@@ -17,7 +17,7 @@ from ...protocol.ids import Address, AgentId, FrameworkId, Principal, TaskId, Up
 from ...protocol.messages.hosts import HOST_STOPS
 from ...protocol.messages.registry import AgentRecord
 from ...protocol.messages.scheduler import Reconcile, Update
-from ...protocol.messages.values import Status
+from ...protocol.messages.values import EndCause, Status
 from ...protocol.ownership import DRAIN
 from ...protocol.senders import Sender
 from ...protocol.task_state import LATEST_STATE, TERMINAL, Reason, Source, TaskState
@@ -60,12 +60,9 @@ def status_of(
 
 
 def _evictor(task: TaskEntry) -> Principal:
-    """What has evicted a killed task, as its history tells it also after a failover; empty if nothing has."""
-    message = task.last_change.message
-    for principal, text in EVICTIONS.items():
-        if message.endswith(text):
-            return Principal(principal)
-    return Principal("")
+    """What has evicted a killed task, which its agent tells also after a failover; empty if nothing has."""
+    killer = (task.end_cause or EndCause()).killed_by or task.killed_by
+    return killer if killer in EVICTIONS else Principal("")
 
 
 def known(task: TaskEntry, now_us: int) -> Status:
@@ -84,6 +81,8 @@ def known(task: TaskEntry, now_us: int) -> Status:
         signal=cause.signal,
         healthy=cause.healthy,
         killed_by=cause.killed_by or status.killed_by,
+        notice=cause.notice,
+        taken_port=cause.taken_port,
         is_reconciled_end=True,
     )
 

@@ -19,8 +19,6 @@ from ...protocol.ids import Address, AgentId, OperationId, Principal, Role
 from ...protocol.messages.agents import Ping, RegisterAgent
 from ...protocol.messages.bounds import MAX_NAME_CHARS
 from ...protocol.messages.operations import (
-    BEING_MEASURED,
-    TOO_FULL,
     UNMEASURED,
     AcknowledgeOperation,
     ApplyOperations,
@@ -113,17 +111,24 @@ def in_use_error(agent: AgentEntry, consumed: Resources, kind: str) -> str | Non
     return None
 
 
-def shrink_error(agent: AgentEntry, operation: ResourceOperation) -> str | None:
-    """Why a valid operation would leave a volume smaller than its data, as far as the agent has reported that."""
+class _CannotShrink(InvalidInput):
+    def __init__(self, cause: str, text: str) -> None:
+        super().__init__(text)
+        self.cause = cause
+
+
+def _check_shrinking(agent: AgentEntry, operation: ResourceOperation) -> None:
+    """Raise if a valid operation would leave a volume smaller than its data, as far as the agent has reported that."""
     if operation.kind != "SHRINK_VOLUME" or agent.ledger is None:
-        return None
+        return
     (volume,) = operation.resources
     used_bytes = agent.ledger.used_bytes.get((volume.role, volume.volume_id), 0)
     if used_bytes == UNMEASURED:
-        return f"Volume '{volume.volume_id}' {BEING_MEASURED}; try again in a moment"
+        text = f"Volume '{volume.volume_id}' is being measured after its last task; try again in a moment"
+        raise _CannotShrink("unmeasured", text)
     if used_bytes > operation.result.volumes().disk_bytes():
-        return f"Volume '{volume.volume_id}' holds {-(-used_bytes // MIB)} MiB; {TOO_FULL}"
-    return None
+        text = f"Volume '{volume.volume_id}' holds {-(-used_bytes // MIB)} MiB; delete files, or leave it that large"
+        raise _CannotShrink("too-full", text)
 
 
 def shared_volumes_error(task: Task, agent: AgentEntry, role: Role) -> str | None:
@@ -181,7 +186,8 @@ class ResourceOperations(TermPart):
                 raise InvalidInput(f"Operation id '{operation.operation_id}' is in use: acknowledge its outcome first")
             total = self._converted(agent, principal, operation, agent.total, offered)
         except InvalidInput as error:
-            self.refuse(ctx, framework, operation, f"{error}; on agent {agent.agent_id}")
+            cause = error.cause if isinstance(error, _CannotShrink) else ""
+            self.refuse(ctx, framework, operation, f"{error}; on agent {agent.agent_id}", cause)
             return None
         consumed = unshared(operation.consumed)
         result = unshared(operation.result)
@@ -193,10 +199,12 @@ class ResourceOperations(TermPart):
         self.scheduling.add_used(agent.agent_id, framework_id, role, result)
         return consumed, result
 
-    def refuse(self, ctx: Context, framework: FrameworkEntry, operation: ResourceOperation, text: str) -> None:
+    def refuse(
+        self, ctx: Context, framework: FrameworkEntry, operation: ResourceOperation, text: str, cause: str
+    ) -> None:
         """Report that an operation was not applied."""
         ctx.warn("operation_refused", framework=framework.framework_id, kind=operation.kind, text=text)
-        status = OperationStatus(OperationId(operation.operation_id), "ERROR", text)
+        status = OperationStatus(OperationId(operation.operation_id), "ERROR", text, cause=cause)
         self._tell(ctx, replace(status, framework_id=framework.framework_id))
 
     def _rescind(self, ctx: Context, agent: AgentEntry, gone: Resources) -> None:
@@ -380,8 +388,7 @@ class ResourceOperations(TermPart):
         if after is None or not free.contains(unshared(consumed)):
             there = redacted(total if after is None else free, partial(self.cluster.access.may_see_role, principal))
             raise InvalidInput(f"{there.brief() or 'Nothing'} does not contain {consumed.brief()}")
-        if problem := shrink_error(agent, operation):
-            raise InvalidInput(problem)
+        _check_shrinking(agent, operation)
         return after
 
     def _ledger(self, agent: AgentEntry) -> Ledger:

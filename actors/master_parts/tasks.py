@@ -218,12 +218,12 @@ class Tasks(TermPart):
 
         # The agent's registration may have put this change into the history already, with a shortened text.
         if task.reported and covers_update(task.reported, update_id):
-            is_known = complete(task.history, status.state, status.reason, status.message)
+            is_known = complete(task.history, status.state, status.reason or status.notice, status.message)
             # An older change that the registration left out stays out: at the end it would pass for the newest.
             if not is_known and update_id == task.reported:
-                note(task.history, now_us, status.state, status.reason, status.message)
+                note(task.history, now_us, status.state, status.reason or status.notice, status.message)
         else:
-            note(task.history, now_us, status.state, status.reason, status.message)
+            note(task.history, now_us, status.state, status.reason or status.notice, status.message)
 
         if usage is not None and (len(status.message) > SHORT_TEXT or not status.message.isascii()):
             if self._is_full(usage.task_bytes):

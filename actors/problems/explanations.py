@@ -34,7 +34,7 @@ from ..inspection.queries import (
     task_row,
 )
 from ..leader_state.entries import AgentEntry, FrameworkEntry
-from ..scheduling import HOPELESS, KEPT_FOR, Refusal
+from ..scheduling import HOPELESS, Refusal
 from . import listing
 from .problem import counted
 
@@ -69,7 +69,6 @@ _UNNAMED = {
     "outage": "the hosts are just returning from an outage",
     "every-host": "the services with every_host start first",
     "claimed": "what is free is kept for another waiting task",
-    "quota": "a quota leaves too little of what is free",
 }
 """Reason -> its text for a viewer that does not see all teams."""
 _NAMES_NOBODY = frozenset(
@@ -77,8 +76,6 @@ _NAMES_NOBODY = frozenset(
     | {"exclusive", "maintenance", "outlasts", "planned", "port", "share", "suppressed", "too-small"}
 )
 """The reasons whose texts are about the framework itself. The text of any other reason is hidden."""
-_OWN_QUOTA = ("role '", "the cluster has only ")
-"""The beginnings of the texts of the reason `quota` that name only the framework's role or its parents."""
 
 
 def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Role) -> Shortage:
@@ -422,10 +419,9 @@ def _refusals(view: View, framework: FrameworkEntry, hosts: list[AgentId] | None
 
 def _without_names(refusal: Refusal) -> Refusal:
     """The refusal without other teams' frameworks, roles, guarantees and volumes, which the core's texts name."""
-    kind, is_kept, _ = refusal.text.partition(KEPT_FOR)
-    if refusal.reason == "quota" and is_kept:
-        return replace(refusal, text=f"{kind}{KEPT_FOR} other roles")
-    if refusal.reason in _NAMES_NOBODY or (refusal.reason == "quota" and refusal.text.startswith(_OWN_QUOTA)):
+    if refusal.anonymous_text:
+        return replace(refusal, text=refusal.anonymous_text)
+    if refusal.reason in _NAMES_NOBODY:
         return refusal
     return replace(
         refusal, text=_UNNAMED.get(refusal.reason, "the host is not offered now; the right 'view' shows why")

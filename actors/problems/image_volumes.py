@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from ...protocol.task_state import TaskState
-from ...protocol.validation.mounts import NO_VOLUME, NO_VOLUME_REMEDY
+from ...protocol.task_state import Notice, TaskState
+from ...protocol.validation.mounts import NO_VOLUME_REMEDY
 from ..leader_state.entries import FrameworkEntry
 from .problem import MAX_NAMED, Problem, quoted, sentence
 
@@ -14,8 +14,8 @@ from .problem import MAX_NAMED, Problem, quoted, sentence
 def of_image_volumes(service: FrameworkEntry) -> Iterator[Problem]:
     """Yield a problem if an image's VOLUME has no volume. A service's copies are alike, so a few stand for all."""
     for task in islice(service.tasks.values(), MAX_NAMED):
-        for time_us, _, _, message in task.history:
-            if message.startswith(NO_VOLUME) and task.state is TaskState.RUNNING:
+        for time_us, _, reason, message in task.history:
+            if reason == Notice.NO_VOLUME and task.state is TaskState.RUNNING:
                 yield Problem(
                     kind="service-no-volume",
                     severity="warning",

@@ -11,9 +11,8 @@ from msgspec.structs import replace
 
 from ...protocol.ids import TaskId, id_number
 from ...protocol.messages.clients import Needs
-from ...protocol.messages.containers import ONLY_LOOPBACK
 from ...protocol.messages.jobs import PLAIN_FRAMEWORK, Fault, FaultKind, Progress
-from ...protocol.task_state import NEVER_RAN, TaskState
+from ...protocol.task_state import NEVER_RAN, Notice, TaskState
 from ..actor import SECOND_US
 from ..conditions import lasting
 from ..inspection.consumption import limit_in_the_way
@@ -110,9 +109,8 @@ def _number(framework: FrameworkEntry) -> str:
 def of_loopback(framework: FrameworkEntry) -> Iterator[Problem]:
     """Yield a problem if a service's listed addresses refuse. Its copies are alike, so a few stand for all."""
     for task in islice(framework.tasks.values(), MAX_NAMED):
-        for time_us, _, _, message in task.history:
-            # The same finding of a readiness check begins otherwise, and makes the copy unready.
-            if message.startswith("port ") and ONLY_LOOPBACK in message and task.state is TaskState.RUNNING:
+        for time_us, _, reason, message in task.history:
+            if reason == Notice.ONLY_LOOPBACK and task.state is TaskState.RUNNING:
                 yield Problem(
                     kind="service-loopback",
                     severity="warning",

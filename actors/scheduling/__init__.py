@@ -43,7 +43,7 @@ from .queue.nodes import DEFAULT_WEIGHT_MILLI, QueueEntry
 from .queue.quota_book import Meter
 from .queue.role_tree import MILLIONTHS
 from .queue.usage import UsageKey
-from .quota_rules import KEPT_FOR, user_limit_text
+from .quota_rules import user_limit_text
 from .request import NEVER_US, HostSpec, Peers, Request, Window, slots_of
 from .room import ALL_SLOTS, Load, Room
 from .state import SchedulingState
@@ -54,7 +54,6 @@ __all__ = [
     "ALL_SLOTS",
     "DEFAULT_WEIGHT_MILLI",
     "HOPELESS",
-    "KEPT_FOR",
     "MILLIONTHS",
     "NEVER_US",
     "VALID_US_PER_WORK",

@@ -49,6 +49,7 @@ _WITHHELD_TEXTS = {
 class _Cause(NamedTuple):
     reason: str
     text: str
+    anonymous_text: str = ""
 
 
 def _cause_of(result: Fit, request: Request, host: Host, job: QueueEntry) -> _Cause:
@@ -80,7 +81,7 @@ class Explainer:
     def refusal(self, host: Host) -> Refusal:
         """Return the most general reason that holds for the host."""
         cause = self._cause_in_job() or self._cause_in_constraints(host) or self._cause_on(host)
-        return Refusal(host.agent_id, self._job.role, cause.reason, cause.text)
+        return Refusal(host.agent_id, self._job.role, cause.reason, cause.text, cause.anonymous_text)
 
     def find_passed_over(self) -> str:
         """Return the port or relation that keeps the job from a host with enough free resources; empty if none does."""
@@ -178,7 +179,8 @@ class Explainer:
         offer = state.offer_for(job, host)
         if offer is Withheld.QUOTA and state.book is not None and job.account is not None:
             needed = vector if job.pending is None else job.pending.smallest()
-            return _Cause("quota", quota_text(state.book, job.account, needed))
+            anonymous_text = quota_text(state.book, job.account, needed, names_others=False)
+            return _Cause("quota", quota_text(state.book, job.account, needed), anonymous_text)
         if offer is Withheld.CLAIMED:
             return _Cause("claimed", f"what is free is kept for a waiting task in role '{state.claims[host].job.role}'")
         if isinstance(offer, Withheld) and offer in _WITHHELD_TEXTS:

@@ -16,7 +16,6 @@ from .vectors import Kinds, Vector
 
 ESSENTIAL = (0, 1)
 """The places of cpus and mem. An offer that a quota leaves without one of them is not made: no task could use it."""
-KEPT_FOR = "are kept for the guarantees of"
 
 
 def idle_charges(book: QuotaBook, host: Host, kinds: Kinds) -> Charges:
@@ -74,7 +73,7 @@ def is_useless(bundle: Bundle, withheld: Iterable[int]) -> bool:
     return any(not bundle[1][resource_index] for resource_index in withheld) and not bundle[0].revocable()
 
 
-def quota_text(book: QuotaBook, account: QuotaAccount, pending: Vector) -> str:
+def quota_text(book: QuotaBook, account: QuotaAccount, pending: Vector, *, names_others: bool = True) -> str:
     """Which limit or headroom leaves the account less than `pending`, in words."""
     names = {resource_index: name for name, resource_index in book.indexes.items()}
     for allowance in account.allowances:
@@ -100,7 +99,11 @@ def quota_text(book: QuotaBook, account: QuotaAccount, pending: Vector) -> str:
     kept = ", ".join(f"'{other.role}' ({name}:{amount_text(name, other.meters[at].headroom)})" for other in others[:3])
     if not kept:
         return f"the cluster has only {name}:{amount_text(name, room)} left"
-    return f"free {name} {KEPT_FOR} {kept}" + (" and others" if len(others) > 3 else "")
+    if not names_others:
+        kept = "other roles"
+    elif len(others) > 3:
+        kept += " and others"
+    return f"free {name} are kept for the guarantees of {kept}"
 
 
 def _paused_text(account: QuotaAccount) -> str:

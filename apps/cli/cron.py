@@ -14,7 +14,7 @@ from ...protocol import instructions
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.scheduler import Teardown
-from ...protocol.task_state import HELD_BY_RESTORE
+from ...protocol.task_state import HELD_BY_RESTORE, state_of_outcome
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Subcommands
@@ -88,7 +88,7 @@ def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) 
 def trigger(name: Name, cluster: Connection = CLUSTER) -> None:
     """Start a run now, even if the cron job is suspended. Exits with status 1 if the overlap policy skips the run."""
     run = _instruct(name, instructions.Trigger(), cluster)["runs"][-1]
-    if run["outcome"].startswith("skipped"):
+    if state_of_outcome(run["outcome"]) == "skipped":
         fail(f"{name}: run {run['run']} {run['outcome']}")
     print(f"{name}: run {run['run']} triggered")
 

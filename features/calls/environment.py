@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 
 BUILDING = b"%"
 """First byte of the message that a worker repeats while it builds its environment; a text for the user follows."""
-BUILDING_TEXT = "building the Python environment"
 REQUIREMENTS_FILE = ".requirements.gz"
 MODULES_FILE = ".modules.zip"
 PLAIN = Command(())

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from ...actors.file_cursor import FileCursor
 from ...actors.framework import Framework
 from ...protocol.flow import Flow, Flows
-from ...protocol.messages.containers import FileData
+from ...protocol.messages.containers import FileData, FileProblem
 from .results import CommandState
 from .runs import Attempt, Chunk, CommandRun
 
@@ -26,8 +26,6 @@ ABSENT_S = 10.0
 """A failing read fails again within this time, unless this host has slept."""
 TIMER = "read/"
 """Prefix of the timers, followed by the number of the request."""
-BAD_PATH = "path: "
-"""How an agent's error begins if the file is missing or is no regular file. A running command may still create it."""
 
 
 @dataclass(slots=True, eq=False)
@@ -178,7 +176,7 @@ class Reads:
         if request is None:
             return
         request.answer = file
-        if file.error and not file.error.startswith(BAD_PATH):
+        if file.error and file.problem != "path":
             request.flow.lose(request.number)
         else:
             request.flow.answer(request.number, len(file.data), self._framework.now_s)
@@ -191,7 +189,7 @@ class Reads:
 
     def _answered(self, read: _Read, file: FileData) -> None:
         if file.error:
-            self._failed(file.operation_id, read, file.error)
+            self._failed(file.operation_id, read, file.error, file.problem)
             return
 
         read.failing_since_s = None
@@ -206,7 +204,7 @@ class Reads:
         else:
             self._pause(file.operation_id, read)
 
-    def _failed(self, number: str, read: _Read, error: str) -> None:
+    def _failed(self, number: str, read: _Read, error: str, problem: FileProblem = "") -> None:
         cursor = read.cursor
         now_s = self._framework.now_s
         attempt = cursor.attempt
@@ -220,7 +218,8 @@ class Reads:
         if attempt.location.framework_id != self._framework.framework_id:
             is_lost = True
             error = "it ran before the contact with the cluster was lost; see: mesos-actor logs"
-        is_missing = error.startswith(BAD_PATH) and (read.is_final or not cursor.follow)
+        # A running command may still create the file.
+        is_missing = problem == "path" and (read.is_final or not cursor.follow)
         if is_lost or is_missing or now_s - read.failing_since_s >= PATIENCE_S:
             cursor.unreadable = attempt
             read.reply(Chunk(error=f"{cursor.path} of {attempt.location.task_id}: {error}"))

@@ -10,7 +10,6 @@ from ...protocol.ids import AgentId
 from ...protocol.messages.values import Offer, Status, VolumeMount
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Resource, Resources
-from ...protocol.validation.network import taken_port
 
 UNLISTED = "unlisted_ports"
 """The name under which `HostPorts` adds `Offer.unlisted_ports` to an offer's resources. Only fixed ports use them."""
@@ -26,7 +25,7 @@ class HostPorts:
 
     def note(self, status: Status, now_s: float) -> None:
         """Learn from an update."""
-        port = taken_port(status)
+        port = status.taken_port
         if port:
             self._until_s[status.agent_id, port] = now_s + AVOID_S
             if len(self._until_s) > MAX_AVOIDED:

@@ -26,7 +26,7 @@ from ...protocol.messages.values import FrameworkInfo
 from ...protocol.messages.watching import FrameworkRow, TaskRow
 from ...protocol.ownership import TRUSTED
 from ...protocol.resources.bundle import MILLI, Resources
-from ...protocol.task_state import TaskState
+from ...protocol.task_state import TaskState, state_of_outcome
 from ..gateway.mirroring.mirrored_state import MirroredFramework
 from ..history.job_filter import is_number
 from .visibility import Visibility
@@ -213,7 +213,7 @@ class Finder:
         if live := [task for task in tasks if not task.place]:
             return min(live, key=lambda task: task.number)
 
-        if job.row.outcome.startswith("failed") and not any(task.state in FAILURES for task in tasks):
+        if state_of_outcome(job.row.outcome) == "failed" and not any(task.state in FAILURES for task in tasks):
             tasks += filter(_has_own_output, self._read_tasks(job, state=",".join(FAILURES)))
         if job.row.unregistered_us and not tasks and not self.obstacle:
             tasks += filter(_has_own_output, self._read_tasks(job))

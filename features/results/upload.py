@@ -16,9 +16,7 @@ from ...protocol.flow import PIECE_BYTES
 from ...protocol.ids import ContainerId, FrameworkId, OperationId
 from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.containers import (
-    ASK_LATER,
     CURVE,
-    REMOVED,
     STEP_LOG,
     STREAMS,
     DirectoryEntry,
@@ -112,7 +110,7 @@ class Upload:
             entries += page.entries
 
         if page.error:
-            yield from self._save_error(sandbox, path, page.error)
+            yield from self._save_error(sandbox, path, page)
             return []
         if not page.is_directory:
             yield from self._save_file(sandbox, path, page)
@@ -131,7 +129,7 @@ class Upload:
         while sandbox.container_id not in self.problems:
             read: FileData = yield ReadFile(sandbox.container_id, sandbox.framework_id, path, offset_bytes, PIECE_BYTES)
             if read.error:
-                yield from self._save_error(sandbox, path, read.error)
+                yield from self._save_error(sandbox, path, read)
                 return
 
             if offset_bytes < 0 < read.offset_bytes and path in STREAMS:
@@ -155,12 +153,12 @@ class Upload:
         yield from self._add(sandbox, path, 0, replace(read, data=head))
         return len(head)
 
-    def _save_error(self, sandbox: Sandbox, path: str, error: str) -> Steps[None]:
+    def _save_error(self, sandbox: Sandbox, path: str, answer: FileData | FileList) -> Steps[None]:
         """What nobody could read on the host is no loss, and its readers get the same error as there."""
-        if error.endswith(ASK_LATER):
-            self.problems[sandbox.container_id] = error
-        elif not error.startswith(REMOVED) and path != STEP_LOG:  # most tasks have no steps
-            yield from self._add(sandbox, path, 0, FileList(_UNSET, error=error))
+        if answer.problem == "busy":
+            self.problems[sandbox.container_id] = answer.error
+        elif answer.problem != "removed" and path != STEP_LOG:  # most tasks have no steps
+            yield from self._add(sandbox, path, 0, FileList(_UNSET, error=answer.error, problem=answer.problem))
 
     def _note_entry(self, path: str, entry: DirectoryEntry) -> None:
         """Let the directories above `path` list the way to it."""

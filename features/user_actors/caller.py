@@ -13,7 +13,6 @@ from typing import Protocol
 
 import msgspec
 
-from ..calls.environment import BUILDING_TEXT
 from ..calls.values import MAX_VALUE_BYTES, Outbox, Parcel
 from .frames import (
     BATCH_BYTES,
@@ -262,7 +261,7 @@ class Caller:
                 lost.append(channel)
             if not channel.session and (why := _why_waiting(channel)) != channel.reported:
                 is_overdue = not channel.reported and now_s - channel.since_s > REPORT_S
-                if is_overdue or BUILDING_TEXT in why:
+                if is_overdue or (channel.location is not None and channel.location.is_building):
                     channel.reported = why
                     self._host.log(f"calls wait for the actor {channel.name}: {why}")
         self._look_up(lost, now_s)

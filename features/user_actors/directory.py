@@ -511,7 +511,8 @@ class Directory:
             latest_task_id,
             sum(self._state[name].values()),
         )
-        return Location(info, entry.life, address, entry.epoch)
+        is_building = bool(entry.agent_id) and name in self.waits_for  # after its launch it waits for nothing else
+        return Location(info, entry.life, address, entry.epoch, is_building)
 
     def _room_error(self, needed_bytes: int) -> str:
         if self._size_bytes + needed_bytes <= MAX_NAMESPACE_BYTES:

@@ -244,6 +244,8 @@ class Location(Struct, frozen=True, omit_defaults=True):
     address: LaneAddress | None = None
     epoch: int = 1
     """The number of the current or next incarnation."""
+    is_building: bool = False
+    """Whether `info.reason` tells how far the build of its Python environment has come."""
 
     @property
     def is_over(self) -> bool:

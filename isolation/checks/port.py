@@ -9,7 +9,7 @@ from __future__ import annotations
 import traceback
 from collections.abc import Callable, Generator, Mapping
 from contextlib import closing
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from ...protocol.errors import Unavailable
 from ...protocol.ids import Address, ContainerId, Principal
@@ -33,6 +33,13 @@ Outcome = tuple[int | None, str]
 """`code` and `text` of a ProbeResult."""
 Probe = Generator[bool, None, Outcome]
 """Yields True while it waits for the task, and False while it waits for the agent's own preparations."""
+
+
+class OnlyLoopback(NamedTuple):
+    """The `Outcome` of a probe that has reached the task only on loopback."""
+
+    code: int | None
+    text: str
 
 
 class Prober(Protocol):
@@ -112,14 +119,16 @@ class ChecksPort:
         with closing(self._make_prober(order)) as prober:
             while True:
                 try:
-                    code, text = yield from _timed(prober.probe(), check.timeout_ms)
+                    outcome = yield from _timed(prober.probe(), check.timeout_ms)
                 except Unavailable as error:
                     if str(error) != last_problem:
                         self._outlet.log("probe_skipped", "warning", container=container_id, text=str(error))
                     last_problem = str(error)
                 else:
+                    code, text = outcome
+                    is_on_loopback = isinstance(outcome, OnlyLoopback)
                     if code != last_code or not check.passes(code):
-                        self._outlet.send(agent, ProbeResult(container_id, order.purpose, code, text))
+                        self._outlet.send(agent, ProbeResult(container_id, order.purpose, code, text, is_on_loopback))
                     last_code = code
                     last_problem = ""
                     if check.passes(code):

@@ -22,14 +22,14 @@ from msgspec.structs import replace
 
 from ...protocol.errors import MesosActorError, Unavailable
 from ...protocol.ids import OperationId
-from ...protocol.messages.containers import ONLY_LOOPBACK, StartCheck
+from ...protocol.messages.containers import StartCheck
 from ...protocol.messages.exec_sessions import ExecResult, ReadExec, SpawnExec
 from ...protocol.messages.values import HTTP, HTTPS, TCP
 from ...protocol.validation.network import is_loopback
 from ..exec_sessions.session import SessionProcess
 from ..exec_sessions.target import Targets
 from ..exec_sessions.task_network import LOOPBACK, LOOPBACK_IPV6, TaskNetwork
-from .port import Probe
+from .port import OnlyLoopback, Probe
 
 MAX_RUNNING = 128
 MAX_RUNNING_PER_TENANT = 16
@@ -112,7 +112,7 @@ def _next_result(results: deque[ExecResult], counts: bool) -> Generator[bool, No
 
 
 def _loopback_text(port: int, address: str) -> str:
-    return f"port {port} {ONLY_LOOPBACK}, so {address} refuses connections; listen on 0.0.0.0"
+    return f"port {port} listens only on loopback, so {address} refuses connections; listen on 0.0.0.0"
 
 
 class ListenerProber:
@@ -192,7 +192,7 @@ class NetworkProber:
                 return failure, f"port {port}: {error.strerror or error}"
 
             if was_refused and self._is_for_clients:
-                return failure, _loopback_text(port, own_address)
+                return OnlyLoopback(failure, _loopback_text(port, own_address))
             return outcome
         return failure, f"port {port}: {os.strerror(errno.ECONNREFUSED if was_refused else errno.EADDRNOTAVAIL)}"
 

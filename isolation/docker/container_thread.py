@@ -139,7 +139,7 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             if not state.has_started:
                 self._stop_if_cancelled(engine_id)
                 if problem := self.start_error(launch):
-                    raise IsolatorError("host", problem)
+                    raise IsolatorError("expired", problem)
                 state = self._start(state)
         except (CommandError, ImageError, NoDisk) as error:
             raise IsolatorError("full" if getattr(error, "full", False) else "spawn", str(error)) from None

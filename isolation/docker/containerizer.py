@@ -23,7 +23,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.errors import LEASE_LOST, InvalidInput
+from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
@@ -45,6 +45,7 @@ from ...protocol.messages.containers import (
 from ...protocol.messages.health import ENGINE
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.validation.image_reference import ImageSummary
+from ...protocol.validation.network import port_taken_text
 from ...protocol.validation.team_limits import default_pids
 from ..host_paths.slow_starts import SlowStarts
 from ..images.errors import FULL_ERRNOS, ImageDenied, ImageError
@@ -58,7 +59,7 @@ from ..pipeline.isolator import IsolatorError
 from ..pipeline.leases import Leases
 from ..pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
 from ..pipeline.peaks import Peaks
-from ..pipeline.ports import taken_port_error
+from ..pipeline.ports import find_taken_port
 from ..pipeline.threads import Threads
 from ..pipeline.usage import Measurements, ProcessTrees
 from .container_thread import VANISHED_TRIES, ContainerThread, WatchOptions
@@ -355,8 +356,8 @@ class DockerContainerizer:
             self._fail(
                 container_id, "spawn", f"this agent holds {len(self._containers)} Docker containers, which is its limit"
             )
-        elif problem := taken_port_error(message.command.ports):
-            self._fail(container_id, "port", problem)
+        elif port := find_taken_port(message.command.ports):
+            self._fail(container_id, "port", port_taken_text(port), port)
         else:
             self._launch(message)
 
@@ -407,9 +408,9 @@ class DockerContainerizer:
         container.watch.begin(recovered)
         return container
 
-    def _fail(self, container_id: ContainerId, reason: str, text: str) -> None:
+    def _fail(self, container_id: ContainerId, reason: str, text: str, port: int = 0) -> None:
         self._containers.pop(container_id, None)
-        self._reporter.report_failure(container_id, reason, text)
+        self._reporter.report_failure(container_id, reason, text, port)
 
     # -- events from container threads ------------------------------------------------------------------------------
 
@@ -432,7 +433,7 @@ class DockerContainerizer:
                 self._signal(container_id, container)
         elif kind == "failed" and what.reason != "cancelled":
             assert isinstance(what, IsolatorError)
-            if what.reason == "host" and what.text != LEASE_LOST:  # first, so that the task is not sent here again
+            if what.reason == "host":  # first, so that the task is not sent here again
                 self._on_checked(str(what))
             # The engine may have created it before the connection was lost.
             self._calls.later("remove", partial(self._remove, container_id))

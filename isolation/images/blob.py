@@ -15,7 +15,7 @@ import zstandard
 from isal import igzip, igzip_lib
 
 from ...protocol.validation.image_reference import is_digest
-from .errors import LAYER_BOUND, ImageError
+from .errors import LAYER_BOUND, ImageError, ImageTooLarge
 from .tar import BLOCK_BYTES, ByteSource
 
 MAX_WINDOW_BYTES = 1 << 27
@@ -187,7 +187,7 @@ class Layer:
         self._hash.update(data)
         # The limit applies to content, so allow extra for headers and padding.
         if self.count > self._limits.max_bytes + self._limits.max_entries * 1024 + MAX_PADDING_BYTES:
-            raise ImageError(f"{self._what}: more than {self._limits.max_bytes} bytes, {LAYER_BOUND}")
+            raise ImageTooLarge(f"{self._what}: more than {self._limits.max_bytes} bytes, {LAYER_BOUND}")
         packed = max(1, self._blob.count)
         if self.count > self._limits.ratio_floor_bytes and self.count > packed * self._limits.max_ratio:
             raise ImageError(

@@ -48,7 +48,7 @@ from ..pipeline.fetch_context import current_context
 from ..pipeline.helper_process import FetchError
 from ..pipeline.paths import directory_name
 from .blob import UnpackLimits, checked_digest
-from .errors import LAYER_BOUND, ImageError, ImageTooLarge, from_os_error
+from .errors import ImageError, ImageTooLarge, from_os_error
 from .layer_fetches import Claims, Destination, LayerFetches
 from .logins import Login, fingerprint
 from .manifest import ImageConfig
@@ -353,12 +353,7 @@ class ImageStore:
             diff_id=layer.diff_id,
             limits=self._limits,
         )
-        try:
-            return self._unpack_layer(stream, order)
-        except ImageError as error:
-            if str(error).endswith(LAYER_BOUND):  # a helper process hands back only the text
-                raise ImageTooLarge(str(error)) from None
-            raise
+        return self._unpack_layer(stream, order)
 
     def _commit_layers(self, new: Mapping[str, Unpacked], image: StoredImage, staging: Path) -> None:
         """Give the staged layers their final names, and the image a record that keeps them."""

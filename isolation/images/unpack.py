@@ -21,10 +21,10 @@ from typing import IO
 
 import msgspec
 
-from ..pipeline.helper_process import FetchError, answer, order_of, run_in_helper
+from ..pipeline.helper_process import FetchError, TooLarge, answer, order_of, run_in_helper
 from .blob import Blob, Layer, UnpackLimits
 from .directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
-from .errors import FULL_ERRNOS, LAYER_BOUND, ImageError
+from .errors import FULL_ERRNOS, LAYER_BOUND, ImageError, ImageTooLarge
 from .tar import BLOCK, CHARACTER, DIRECTORY, FILE, HARD_LINK, SYMLINK, ByteSource, TarEntry, TarReader
 
 WHITEOUT = ".wh."
@@ -147,10 +147,11 @@ class LayerUnpacker:
     def _check(self, entry: TarEntry) -> None:
         self._entries += 1
         if self._entries > self._limits.max_entries:
-            raise ImageError(f"{self._what}: more than {self._limits.max_entries} entries, {LAYER_BOUND}")
+            raise ImageTooLarge(f"{self._what}: more than {self._limits.max_entries} entries, {LAYER_BOUND}")
         self._content_bytes += entry.size_bytes
         if self._content_bytes > self._limits.max_bytes:
-            raise self._error(entry, f"with it, more than {self._limits.max_bytes} bytes, {LAYER_BOUND}")
+            error = self._error(entry, f"with it, more than {self._limits.max_bytes} bytes, {LAYER_BOUND}")
+            raise ImageTooLarge(str(error))
         self._disk_bytes += DISK_BLOCK_BYTES + entry.size_bytes + -entry.size_bytes % DISK_BLOCK_BYTES
 
     # -- one entry --------------------------------------------------------------------------------------------------
@@ -393,6 +394,8 @@ def unpack_in_helper(blob: ByteSource, order: LayerOrder) -> Unpacked:
         return msgspec.convert(
             run_in_helper(_PROGRAM, order, blob, order.path, current_context().cancelled, is_file=False), Unpacked
         )
+    except TooLarge as error:
+        raise ImageTooLarge(str(error)) from None
     except FetchError as error:
         text = str(error)
         raise ImageError(text if text.startswith(order.what) else f"{order.what}: {text}", error.full) from None
@@ -405,6 +408,8 @@ def main() -> None:
     def work(blob: IO[bytes]) -> Unpacked:
         try:
             return unpack_here(blob, order)
+        except ImageTooLarge as error:
+            raise TooLarge(str(error)) from None
         except ImageError as error:
             raise FetchError(str(error), error.full) from None
 

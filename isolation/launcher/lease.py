@@ -47,7 +47,7 @@ class SharedLease:
         assert self._view is not None
         current, until_s = _FORMAT.unpack_from(self._view)
         if number != current or time.monotonic() >= until_s:
-            raise SpawnError("host", LEASE_LOST)
+            raise SpawnError("expired", LEASE_LOST)
 
 
 LEASE = SharedLease()

@@ -48,6 +48,10 @@ class FetchError(Exception):
         self.full = full
 
 
+class TooLarge(FetchError):
+    """A bound is exceeded, so a repeat would fail too."""
+
+
 class SourceAway(FetchError):
     """A temporary error, after which a repeat may succeed. `retry_after_s` is the pause that the server asks for."""
 
@@ -101,6 +105,8 @@ def run_in_helper(
         raise FetchError(_why(process.returncode, err)) from None
     if "away" in answer:
         raise SourceAway(answer["away"])
+    if "too_large" in answer:
+        raise TooLarge(answer["too_large"])
     if "error" in answer:
         raise FetchError(answer["error"], answer["full"])
     return answer["result"]
@@ -197,6 +203,8 @@ def answer(
             told = {"result": work(source)}
     except SourceAway as error:
         told = {"away": str(error)}
+    except TooLarge as error:
+        told = {"too_large": str(error)}
     except FetchError as error:
         told = {"error": str(error), "full": error.full}
     except MemoryError:

@@ -6,11 +6,9 @@ import errno
 import socket
 from collections.abc import Iterable
 
-from ...protocol.validation.network import port_taken_text
 
-
-def taken_port_error(ports: Iterable[int]) -> str | None:
-    """Return a text that names the first TCP port that is in use on an address of this host, or None."""
+def find_taken_port(ports: Iterable[int]) -> int | None:
+    """Return the first TCP port that is in use on an address of this host, or None."""
     for port in ports:
         for family in (socket.AF_INET, socket.AF_INET6):
             try:
@@ -20,5 +18,5 @@ def taken_port_error(ports: Iterable[int]) -> str | None:
             except OSError as error:
                 # Any other error says nothing about the port: the host has no IPv6, or only root may bind it.
                 if error.errno == errno.EADDRINUSE:
-                    return port_taken_text(port)
+                    return port
     return None

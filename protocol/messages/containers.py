@@ -258,11 +258,13 @@ class ReportSlowStarts(Message, frozen=True):
 class ContainerFailed(Message, frozen=True):
     """The command never ran. `reason`: `fetch` (a URI), `sandbox` (directory, file), `spawn` (exec failed, or a limit
     cannot be enforced), `full` (disk full), `fetch-full` (disk full while fetching), `processors` (too few left to pin,
-    or none left to share), `host` (the host cannot launch anything now), `port` (one of its ports is in use)."""
+    or none left to share), `host` (the host cannot launch anything now), `port` (its `port` is in use), `expired`
+    (the host lost touch with the leader during the launch)."""
 
     container_id: ContainerId
     reason: str
     text: str
+    port: int = 0
 
 
 class ContainerExited(Message, frozen=True):
@@ -382,11 +384,9 @@ class OutputConsumed(Message, frozen=True):
 
 
 REMOVED = "its sandbox is not there any more"
-"""How the error of a read begins if the agent does not have the sandbox. The rest says when and why it went."""
+"""Programs of 0.5.0 recognize the `FileProblem` "removed" by this beginning, and "path" by `path: `."""
 NOT_SAVED = "it is lost with its host; the masters have no copy"
 """The leader's error for what is not among the saved results."""
-ASK_LATER = "ask again later"
-"""The end of an error that says nothing about the file."""
 STDIN = "stdin"
 """The path of a command's standard input."""
 
@@ -408,6 +408,11 @@ class WriteFile(Message, frozen=True):
     operation_id: Id[OperationId] = OperationId("")
 
 
+FileProblem = Literal["", "path", "removed", "not-saved", "busy"]
+"""Why a read or a listing has failed. `path`: the file is missing or unreadable; `removed`: the agent does not have the
+sandbox; `not-saved`: the masters have no copy; `busy`: ask again later; empty: any other cause, such as a lost link."""
+
+
 class FileData(Message, frozen=True):
     """File content from `offset_bytes`. `size_bytes` is the current file size. `error` explains a failed read."""
 
@@ -426,6 +431,8 @@ class FileData(Message, frozen=True):
     """The contents of `ReadFile.others`. A file that is None here, or left out at the end, needs a read of its own."""
     digest: Id[str] = ""
     """For `ReadFile.wants_digest`: the SHA-256 of the data that is left out, in hexadecimal."""
+    problem: FileProblem = ""
+    """The kind of `error`, for programs."""
 
 
 STREAMS = ("stdout", "stderr")
@@ -477,6 +484,7 @@ class FileList(Message, frozen=True):
     next: Id[str] = ""
     """The cursor of the next page; empty on the last."""
     error: Text = ""
+    problem: FileProblem = ""
 
 
 class UseSample(Value, frozen=True, kw_only=True):
@@ -703,8 +711,6 @@ class TemplatesRendered(Message, frozen=True):
 
 LISTENERS = "listeners"
 """The purpose of the agent's own look at where a service listens, if no readiness check connects to it."""
-ONLY_LOOPBACK = "listens only on loopback"
-"""A part of the text with which either reports that."""
 
 
 CPU = "cpu"
@@ -791,6 +797,8 @@ class ProbeResult(Message, frozen=True):
     """As in CheckStatus."""
     text: str
     """The result in words."""
+    is_on_loopback: bool = False
+    """Whether the probe has failed because the task listens only on loopback."""
 
 
 # -- results that outlive their host: see features/results/ -----------------------------------------------------------

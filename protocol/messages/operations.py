@@ -26,6 +26,8 @@ class OperationStatus(Value, frozen=True):
     kind: Kind | None = None
     version: Id[str] = ""
     """The random name of the agent's resources after the operation. An update that has it must be acknowledged."""
+    cause: Id[str] = ""
+    """As in `OperationResult`."""
 
 
 MovePhase = Literal["sending", "sent", "receiving", "received", "arrived"]
@@ -201,10 +203,6 @@ class BoundVolume(Value, frozen=True):
 
 UNMEASURED = -1
 """In place of a volume's use: it may have changed since it was measured."""
-BEING_MEASURED = "is being measured after its last task"
-"""Part of the error for shrinking such a volume."""
-TOO_FULL = "delete files, or leave it that large"
-"""Part of the error for shrinking a volume below its data."""
 
 
 class TendVolume(Message, frozen=True):

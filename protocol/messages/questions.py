@@ -80,6 +80,9 @@ class OperationResult(Message, frozen=True):
     """The same for people."""
     data: Data = b""
     """The answer's content, for operations that have one."""
+    cause: Text = ""
+    """Why a resource operation was `invalid`, where a scheduler can act on it: its `offers` were no longer valid, or
+    the volume to shrink is `unmeasured` or `too-full`."""
 
 
 ASK_ELSEWHERE = frozenset({"not-leading", "deposed"})
@@ -106,3 +109,5 @@ class Refused(Message, frozen=True):
     """The class of the message that was refused."""
     term: Term = Term(0)
     """The term of `leader`; 0: unknown."""
+    has_expired: bool = False
+    """With `removed`, for a Subscribe: the framework was away for longer than its failover timeout."""

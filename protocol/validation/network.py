@@ -6,14 +6,11 @@ Mesos: src/slave/containerizer/mesos/isolators/network (cni, port_mapping); Cont
 from __future__ import annotations
 
 import ipaddress
-import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from ..task_state import TaskState
-
 if TYPE_CHECKING:
-    from ..messages.values import Command, ContainerSpec, PortMapping, Status
+    from ..messages.values import Command, ContainerSpec, PortMapping
     from ..resources.bundle import Resources
 
 BRIDGE = "bridge"
@@ -83,12 +80,6 @@ def _is_ipv4(text: str) -> bool:
 def port_taken_text(port: int) -> str:
     """Return the message of a task that is dropped because of this port."""
     return f"Port {port} is in use by another program on its host; stop that program, or choose another port"
-
-
-def taken_port(status: Status) -> int:
-    """Return the port that has kept the task from starting, or 0."""
-    found = re.match(r"Port ([0-9]{1,5}) is in use", status.message) if status.state is TaskState.DROPPED else None
-    return int(found[1]) if found else 0
 
 
 def published_error(command: Command, resources: Resources) -> str | None:

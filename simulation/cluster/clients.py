@@ -12,7 +12,6 @@ from ...protocol.messages.clients import QueryResult, SetRoleWeight
 from ...protocol.messages.raft import ReadRegistry, RegistryPiece, TransferLeadership
 from ...protocol.messages.registry import WeightRecord
 from ...protocol.messages.scheduler import OperationResult, Refused
-from ...protocol.validation.hosts import NOT_CORDONED
 from ...raft.backup import decode_backup
 from ..linearizability import Call, contradiction
 from ..world.world import World
@@ -188,7 +187,7 @@ class Operator(Actor):
     @handles(Refused)
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
         """Retry at the leader that the refusal names. An agent that is already uncordoned is a final reply."""
-        if message.text == NOT_CORDONED or message.reason in FINAL_REFUSALS:
+        if message.reason in FINAL_REFUSALS:
             self.on_result(
                 ctx, sender, OperationResult(message.operation_id, ok=False, reason=message.reason, text=message.text)
             )

@@ -96,7 +96,7 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     term_status: int | None = None
     """Exit status on SIGTERM, as for a program that saves its state. None: the signal kills the command."""
     fails: str = ""
-    """If not empty, the launch fails with this ContainerFailed reason."""
+    """If not empty, the launch fails with this ContainerFailed reason. With `port`, its lowest port is in use."""
     text: str = ""
     """The text that is reported with its end or its failed launch."""
     stdout: bytes = b""
@@ -390,7 +390,7 @@ class FakeContainerizer:
     def _launch(self, message: LaunchContainer) -> None:
         container_id = message.container_id
         if problem := self._leases.start_error(message, self._outlet.now_us()):
-            self._ends.report_failure(container_id, "host", problem)
+            self._ends.report_failure(container_id, "expired", problem)
             return
 
         fate = self._fates(self._survivors.launches)
@@ -403,7 +403,8 @@ class FakeContainerizer:
         if run.fails or fate is not None:
             self._survivors.spoilt_us.append(self._true_us())
         if run.fails:
-            failed = self._ends.remember(ContainerFailed(container_id, run.fails, run.text))
+            port = min(message.command.ports, default=0) if run.fails == "port" else 0
+            failed = self._ends.remember(ContainerFailed(container_id, run.fails, run.text, port))
             self._later(SPAWN_US, lambda: self._ends.send(failed))
             return
         now_us = self._outlet.now_us()
@@ -722,13 +723,15 @@ class FakeSandbox:
 
     def _read(self, message: ReadFile) -> FileData:
         if removal := self._survivors.removals.get(message.container_id):
-            return FileData(message.operation_id, message.offset_bytes, 0, error=removal_error(removal))
+            return FileData(
+                message.operation_id, message.offset_bytes, 0, error=removal_error(removal), problem="removed"
+            )
 
         files = self._survivors.files.get((message.framework_id, message.container_id), {})
         content = files.get(message.path)
         if content is None:
             error = f"path: cannot read {message.path!r}: No such file or directory"
-            return FileData(message.operation_id, message.offset_bytes, 0, error=error)
+            return FileData(message.operation_id, message.offset_bytes, 0, error=error, problem="path")
         begin = message.offset_bytes
         if begin < 0:
             begin = max(0, len(content) + begin)
@@ -740,12 +743,14 @@ class FakeSandbox:
     def _list(self, message: ListFiles) -> FileList:
         """A simulated sandbox has no subdirectories, and fits in one page."""
         if removal := self._survivors.removals.get(message.container_id):
-            return FileList(message.operation_id, error=removal_error(removal))
+            return FileList(message.operation_id, error=removal_error(removal), problem="removed")
 
         files = self._survivors.files.get((message.framework_id, message.container_id), {})
         if message.path and message.path not in files:
             return FileList(
-                message.operation_id, error=f"path: cannot list {message.path!r}: No such file or directory"
+                message.operation_id,
+                error=f"path: cannot list {message.path!r}: No such file or directory",
+                problem="path",
             )
         names = [message.path] if message.path else sorted(files)
         entries = tuple(DirectoryEntry(name, 0o100644, 1, len(files[name]), 0, "root", "root") for name in names)

@@ -316,7 +316,9 @@ def test_readers_learn_when_and_why_a_sandbox_went(files: Files, order: CollectG
 
     assert "2100-01-01 00:00:00 UTC" in error
     assert why in error
-    assert files.ask(ListFiles(OperationId("l"), FRAMEWORK, A)) == FileList(OperationId("l"), error=error)
+    assert files.ask(ListFiles(OperationId("l"), FRAMEWORK, A)) == FileList(
+        OperationId("l"), error=error, problem="removed"
+    )
     assert isinstance(found, RemovalsFound)
     assert [removal_error(removal) for removal in found.removals] == [error]
 

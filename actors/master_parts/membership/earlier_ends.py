@@ -159,5 +159,7 @@ def _status_of(report: TaskReport, agent_id: AgentId, by_us: int) -> Status:
         exit_status=cause.exit_status,
         signal=cause.signal,
         killed_by=cause.killed_by,
+        notice=cause.notice,
+        taken_port=cause.taken_port,
         predates_restore=True,
     )

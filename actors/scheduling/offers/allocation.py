@@ -35,3 +35,5 @@ class Refusal(msgspec.Struct, frozen=True, gc=False):
     role: Role
     reason: str
     text: str
+    anonymous_text: str = ""
+    """With `quota`: the text for a viewer who may not see other roles."""

@@ -85,7 +85,7 @@ def master_rows(standings: list[MasterStatus]) -> list[dict[str, Any]]:
         description = standing.description
         row: dict[str, Any] = {"master": standing.name, "leads": description is not None and description is leader}
         if description is None:
-            state = "no answer" if standing.problem == "no answer" else "refused"
+            state = "refused" if standing.has_refused else "no answer"
             row |= {"state": state, "problem": standing.problem, "leads": False}
         else:
             row |= {

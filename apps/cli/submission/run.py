@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import re
 import signal
 import time
 from collections.abc import Iterator
@@ -37,7 +36,7 @@ from ....protocol.errors import InvalidInput, LocalError, Unavailable
 from ....protocol.ids import Address, FrameworkId, TaskId, id_number
 from ....protocol.messages.containers import STREAMS
 from ....protocol.messages.values import OutputFile, OutputLimit, Status
-from ....protocol.task_state import IDLE_WARNING, Reason
+from ....protocol.task_state import Notice, Reason
 from ....runtime.connection import Connection
 from ....runtime.logs import Log
 from ....runtime.progress import Activity, activity
@@ -72,6 +71,8 @@ NOTHING_FITS_S = 3.0
 QUEUE = "queue"
 QUEUE_AGAIN_S = 30.0
 """The timer and the query for the place in the queue, and their interval."""
+LITTLE_MEM_MIB = 32
+"""If a task that cannot start would fit with this much, its memory is the obstacle."""
 MAX_NAMED = 3
 """Tasks named in one line."""
 MAX_RANGES = 50
@@ -160,10 +161,9 @@ class Foreground(InstanceScheduler):
     def wait_because(self, why: str) -> None:
         """Tell the user why nothing starts, unless that was said."""
         self._waits.say(why)
-        if re.search(r"\bmem(ory)?\b", why):
-            self._suggest_less_memory()
 
-    def _suggest_less_memory(self) -> None:
+    def suggest_less_memory(self) -> None:
+        """Say once that the memory is only the default."""
         if self.default_mem_mib:
             asked = f"the task asks for {self.default_mem_mib:,} MiB of memory, the default for its cpus"
             _tell(f"{asked}; if it needs less, it may start sooner with --mem")
@@ -237,7 +237,7 @@ class Foreground(InstanceScheduler):
             self._told_reason = row["reason"]
             _tell(self._activity.text)
         if row["reason"] in ("resources", "priority", "quota"):  # the queue does not say which resource is short
-            self._suggest_less_memory()
+            self.suggest_less_memory()
 
     def update_info(self) -> None:
         self._is_resubscribing = True
@@ -268,7 +268,7 @@ class Foreground(InstanceScheduler):
             self._begin_files(index, location.task_id)
 
     def on_update(self, status: Status) -> None:
-        if status.message.startswith(IDLE_WARNING):
+        if status.notice is Notice.IDLE_WARNING:
             _tell(f"{status.task_id}: {status.message}")
         super().on_update(status)
 
@@ -550,6 +550,8 @@ def run_in_foreground(
     obstacle = advice.obstacle(cluster, spec.role, [without_secrets])
     if obstacle:
         batch.wait_because(obstacle)
+        if not advice.obstacle(cluster, spec.role, [replace(without_secrets, mem=LITTLE_MEM_MIB)]):
+            batch.suggest_less_memory()
     if not is_typed:
         _connect_input(batch, own_input)
 

@@ -28,7 +28,7 @@ from ....protocol.messages.values import Task
 from ....protocol.resources.text import size_text
 from ....runtime.session import run_executor
 from ...job_client.shell.requirements import PYLOCK, names_file, unpack_requirements
-from ..environment import BUILDING, BUILDING_TEXT, REQUIREMENTS_FILE, Environment
+from ..environment import BUILDING, REQUIREMENTS_FILE, Environment
 from .caches import DESCRIPTION_FILE, PACKAGE, VERSION, activate, directory_of, hold
 from .environments import describe_environment
 from .eviction import UV_CACHE, evict_environments, locked, measure_files
@@ -92,7 +92,7 @@ class Builder(Executor):
 
 
 def _progress(step: str) -> str:
-    return f"{BUILDING_TEXT} on {os.uname().nodename}: {step[:200]}"
+    return f"building the Python environment on {os.uname().nodename}: {step[:200]}"
 
 
 def build_as_executor(directory: Path, description: str) -> None:

@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from ....protocol.ids import AgentId
-from ....protocol.messages.containers import REMOVED, FileData
+from ....protocol.messages.containers import FileData
 from ....protocol.messages.values import ExecutorInfo, Status
 from ....protocol.task_state import Reason, TaskState
 from ..values import Part
@@ -87,7 +87,7 @@ def is_forgotten(status: Status) -> bool:
 
 def is_missing(file: FileData) -> bool:
     """Whether a read has failed because the file or its whole sandbox does not exist, so that a retry is useless."""
-    return file.error.startswith(("path:", REMOVED))
+    return file.problem in ("path", "removed")
 
 
 def is_leaving(status: Status) -> bool:

@@ -13,13 +13,11 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.errors import LEASE_LOST
 from ....protocol.ids import AgentId
 from ....protocol.messages.values import Status
 from ....protocol.ownership import DRAIN, EVICTORS
-from ....protocol.task_state import Reason, TaskState
+from ....protocol.task_state import Notice, Reason, TaskState
 from ....protocol.validation.hosts import MAX_CUT_OFFS
-from ....protocol.validation.network import taken_port
 from ..lost_hosts import FORGIVE_US, LostHosts, after_running, are_too_many, give_up_text, is_host_lost, with_host
 
 if TYPE_CHECKING:  # reading records needs no specs
@@ -118,9 +116,9 @@ def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> AttemptE
     state = status.state
     if state is TaskState.FINISHED:
         return AttemptEnd.FINISHED
-    if state is TaskState.DROPPED and (was_queued or status.reason is Reason.TASK_UNAUTHORIZED or taken_port(status)):
+    if state is TaskState.DROPPED and (was_queued or status.reason is Reason.TASK_UNAUTHORIZED or status.taken_port):
         return AttemptEnd.DROPPED
-    if state is TaskState.DROPPED and status.message == LEASE_LOST and not spec.gang:  # other ranks may have run
+    if status.notice is Notice.LAUNCH_EXPIRED and not spec.gang:  # other ranks may have run
         return AttemptEnd.DROPPED
     if state in LOST and status.killed_by == DRAIN:  # the loss was announced
         return AttemptEnd.EVICTED

@@ -54,7 +54,7 @@ from ....protocol.messages.scheduler import (
 )
 from ....protocol.messages.values import Status
 from ....protocol.senders import Sender
-from ....protocol.task_state import HELD_BY_RESTORE
+from ....protocol.task_state import HELD_BY_RESTORE, state_of_outcome
 from ..batch.scheduler import Batch
 from ..cron import Cron
 from ..service.scheduler import Service
@@ -198,7 +198,7 @@ def _batch_progress(batch: Batch) -> Progress:
 
 
 def _cron_progress(cron: Cron, now_us: int) -> Progress:
-    ended = [run for run in cron.runs.values() if run.outcome and not run.outcome.startswith("skipped")]
+    ended = [run for run in cron.runs.values() if run.outcome and state_of_outcome(run.outcome) != "skipped"]
     done = sum(run.outcome == "finished" for run in ended)
     text = cron.problem
     if not text and ended and ended[-1].outcome != "finished" and not ended[-1].replaced_by:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -23,7 +23,6 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.message_sizes import MAX_TASKS_BYTES
 from ....protocol.messages.clients import QueryResult
-from ....protocol.messages.operations import BEING_MEASURED, TOO_FULL
 from ....protocol.messages.scheduler import OperationResult
 from ....protocol.messages.values import Launch, Offer
 from ....protocol.resources.bundle import Resources
@@ -41,6 +40,12 @@ MAX_NOTES = 10
 _HOME = "home/"
 _FURTHER = "+"
 """In the ids of a launch's operations after the first, whose success must not hide an earlier refusal."""
+
+
+class _Refusal(NamedTuple):
+    text: str = ""
+    cause: str = ""
+    volume_id: str = ""
 
 
 class ServiceVolumes:
@@ -67,7 +72,9 @@ class ServiceVolumes:
         #: index -> why the copy did not fit the last offer of its home
         self._obstacles: dict[int, str] = {}
         #: index -> why the leader refused the last operation for the copy
-        self._refusals: dict[int, str] = {}
+        self._refusals: dict[int, _Refusal] = {}
+        #: index -> what follows _FURTHER in the id of one of the copy's latest operations -> its volume
+        self._operated: dict[int, dict[str, str]] = {}
         #: index -> why a copy without a home may not create its volume
         self._doubts: dict[int, str] = {}
         #: the ids of the volumes that stay larger than their tables say, because their data would not fit
@@ -196,8 +203,9 @@ class ServiceVolumes:
         index = int(result.operation_id.partition("/")[0])
         if _FURTHER not in result.operation_id:
             self._refusals.pop(index, None)
-        if result.reason == "invalid" and not result.text.startswith("Operation attempted with invalid offers"):
-            self._refusals[index] = result.text
+        if result.reason == "invalid" and result.cause != "offers":
+            volume_id = self._operated.get(index, {}).get(result.operation_id.partition(_FURTHER)[2], "")
+            self._refusals[index] = _Refusal(result.text, result.cause, volume_id)
 
     def waits_for(self, copy: Copy) -> str:
         """Why a copy without a task is not placed like any other; empty if it is."""
@@ -206,7 +214,7 @@ class ServiceVolumes:
         if copy.index in self._moving:
             return "its volume is being moved"
         if copy.index in self._refusals:
-            return f"its volume was refused: {self._refusals[copy.index]}"
+            return f"its volume was refused: {self._refusals[copy.index].text}"
         if copy.failures:
             return ""
         if copy.index not in self.homes:
@@ -247,7 +255,7 @@ class ServiceVolumes:
 
                 free = rest
                 self._obstacles.pop(copy.index, None)
-                is_early = bool(plan) and BEING_MEASURED in self._refusals.get(copy.index, "")
+                is_early = bool(plan) and self._refusals.get(copy.index, _Refusal()).cause == "unmeasured"
                 if not is_early:
                     self._refusals.pop(copy.index, None)
                 if copy.index not in self.homes:
@@ -277,6 +285,8 @@ class ServiceVolumes:
             volumes += free.reserved(spec.role).volumes(table.id_of(spec.name, copy.index))
             if steps:  # only a volume's first operation gets an id, and so an answer
                 suffix = f"{_FURTHER}{len(plan)}" if plan else ""
+                operated = self._operated.setdefault(copy.index, {})
+                operated[suffix.removeprefix(_FURTHER)] = table.id_of(spec.name, copy.index)
                 plan += [replace(steps[0], operation_id=f"{copy.index}/{copy.generation}{suffix}"), *steps[1:]]
         return plan, volumes
 
@@ -292,10 +302,10 @@ class ServiceVolumes:
             return []  # it has the size of its disk
 
         # After a restore or a rollback, the definition may be older than the volume's growth.
-        refusal = self._refusals.get(index, "")
+        refusal = self._refusals.get(index, _Refusal())
         if offered.entries[0].scalar <= table.size_milli or self._is_shrunk_by_update(table):
             self._oversized.discard(volume_id)
-        elif volume_id in self._oversized or (TOO_FULL in refusal and f"'{volume_id}'" in refusal):
+        elif volume_id in self._oversized or (refusal.cause == "too-full" and refusal.volume_id == volume_id):
             self._oversized.add(volume_id)
             return []
         return plans.resizing(free, offered.entries[0], table.size_milli)

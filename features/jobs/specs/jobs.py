@@ -263,7 +263,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
         problem = pattern_error(pattern, writers)
         if problem:
-            if field == "output_files" and "%a" in problem:
+            if field == "output_files" and not pattern_error(pattern, 1):
                 problem += ", as in: model.pt=out/%a.pt"
             raise InvalidInput(f"{key}: {problem}")
 

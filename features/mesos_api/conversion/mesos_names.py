@@ -14,7 +14,7 @@ from ....protocol.messages.watching import AgentRow, ExecutorRow
 from ....protocol.ownership import may_act_for
 from ....protocol.resources.bundle import Resources
 from ....protocol.resources.entry import summed
-from ....protocol.task_state import TERMINAL, Reason, Source, TaskState
+from ....protocol.task_state import TERMINAL, Notice, Reason, Source, TaskState
 from ...gateway.mirroring.mirror import COUNTED_OUT, Transition
 from ...gateway.mirroring.mirrored_state import Holder, MirroredFramework
 from .translation import REASONS
@@ -33,7 +33,7 @@ AGENT_CAPABILITIES = (
 FRAMEWORK_CAPABILITIES = ("MULTI_ROLE", "RESERVATION_REFINEMENT", "PARTITION_AWARE", "TASK_KILLING_STATE")
 """Capabilities reported for frameworks that use this cluster's own protocol."""
 RECOVERING = "recovering"
-NAMES = {str(reason): name for reason, name in REASONS.items()}
+NAMES = {str(reason): name for reason, name in REASONS.items()} | {str(notice): "" for notice in Notice}
 OF_MASTER = frozenset(
     {
         Reason.AGENT_DISCONNECTED,
@@ -86,7 +86,7 @@ def is_multi_role(info: FrameworkInfo) -> bool:
 
 def source_of(reason: str) -> str:
     """Return the source of a status with this reason."""
-    if reason in OF_EXECUTOR:
+    if reason in OF_EXECUTOR or reason in Notice.__members__:
         return "SOURCE_EXECUTOR"
     if reason in OF_MASTER:
         return "SOURCE_MASTER"

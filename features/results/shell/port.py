@@ -245,8 +245,8 @@ class ResultsPort:
         if found is not None:
             return answer(*found)
         if isinstance(request, ReadFile):
-            return answer(FileData(request.operation_id, 0, 0, error=NOT_SAVED))
-        return answer(FileList(request.operation_id, error=NOT_SAVED))
+            return answer(FileData(request.operation_id, 0, 0, error=NOT_SAVED, problem="not-saved"))
+        return answer(FileList(request.operation_id, error=NOT_SAVED, problem="not-saved"))
 
     def _prune(self) -> None:
         self._pruning = self._outlet.call_later(PRUNE_US, self._prune)

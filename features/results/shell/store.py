@@ -173,7 +173,8 @@ class ResultStore:
             listing = self._list(sandbox, path, "0")
             if listing is None or not (listing.error or listing.is_directory):
                 return None
-            return FileData(request.operation_id, 0, 0, error=listing.error or f"path: {path!r} is not a regular file")
+            error = listing.error or f"path: {path!r} is not a regular file"
+            return FileData(request.operation_id, 0, 0, error=error, problem="path")
 
         begin = request.offset_bytes
         if begin < 0:

@@ -3,7 +3,7 @@
 from ...ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
 from ...ownership import PREEMPTION, SHUTDOWN
 from ...resources.bundle import Resources
-from ...task_state import TERMINAL, Reason, Source, TaskState
+from ...task_state import TERMINAL, Notice, Reason, Source, TaskState
 from ..base import Value
 from ..bounds import Few, Id, Many, Variables
 from .containers import VolumeMount
@@ -99,6 +99,10 @@ class Status(Value, frozen=True):
     """For a job: the task ran before the registry was restored from a backup, so the job's log may lack it."""
     patience_ms: int = 0
     """With UNREACHABLE: for how much longer work that cannot start anew should wait for the agent's return."""
+    notice: Notice = Notice.NONE
+    """What `message` is about, if `reason` does not say it, such as `IDLE_WARNING`."""
+    taken_port: int = 0
+    """With DROPPED: the port of the task that another program on its host has in use; otherwise 0."""
 
     @property
     def is_preempted(self) -> bool:
@@ -119,13 +123,23 @@ class EndCause(Value, frozen=True):
     signal: int | None = None
     healthy: bool | None = None
     killed_by: Id[Principal] = Principal("")
+    notice: Notice = Notice.NONE
+    taken_port: int = 0
 
     @classmethod
     def of(cls, status: Status) -> "EndCause | None":
         """Return the cause in `status`; None if the task is live or has finished."""
         if status.state is TaskState.FINISHED or status.state not in TERMINAL:
             return None
-        return cls(status.reason, status.exit_status, status.signal, status.healthy, status.killed_by)
+        return cls(
+            status.reason,
+            status.exit_status,
+            status.signal,
+            status.healthy,
+            status.killed_by,
+            status.notice,
+            status.taken_port,
+        )
 
 
 class TaskReport(Value, frozen=True):

@@ -11,7 +11,7 @@ from mesos_actor.actors.agent_parts import check_results
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
 from mesos_actor.actors.agent_parts.update_streams import WINDOW
 from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.containers import ONLY_LOOPBACK, ProbeResult
+from mesos_actor.protocol.messages.containers import ProbeResult
 from mesos_actor.protocol.messages.records import CheckState
 from mesos_actor.protocol.messages.values import READINESS, Check
 from mesos_actor.simulation.build import cluster
@@ -147,9 +147,9 @@ def test_planted_bugs(monkeypatch: pytest.MonkeyPatch, state: CheckState) -> Non
 def test_a_server_that_binds_loopback_late_is_told_once() -> None:
     state = CheckState()
     told = []
-    for cause in ["refused"] * 5 + [ONLY_LOOPBACK] * 5:
-        result = ProbeResult(ContainerId("c"), READINESS, None, cause)
+    for cause in ["refused"] * 5 + ["loopback"] * 5:
+        result = ProbeResult(ContainerId("c"), READINESS, None, cause, is_on_loopback=cause == "loopback")
         state, text = check_results.after_probe(state, EVERY_SECOND, result, 0)
         told.append(text.removeprefix("Readiness check failed: "))
 
-    assert list(filter(None, told)) == ["refused", ONLY_LOOPBACK]
+    assert list(filter(None, told)) == ["refused", "loopback"]

@@ -183,7 +183,7 @@ def test_another_team_can_neither_read_nor_spoil_a_workdir() -> None:
     assert downloader.read(held, name) == "the job has no task on this host"
     assert ask(sim, upload(role="ads"), "bob").reason == "unauthorized"
     as_result = ReadFile(ContainerId(name), FrameworkId(""), "", 0, 9, ID, agent_id=workdirs.WORKDIRS)
-    assert answer_to(sim, as_result, "bob") == FileData(ID, 0, 0, error=NOT_SAVED)
+    assert answer_to(sim, as_result, "bob") == FileData(ID, 0, 0, error=NOT_SAVED, problem="not-saved")
 
 
 @pytest.mark.slow

@@ -260,4 +260,4 @@ def test_no_path_starts_a_task_or_touches_its_output_without_a_lease(bench: Benc
             assert bench.observe(base, path)[0] == [path]
 
             bench.renew_lease(number, left_s)
-            assert bench.launch_in_vain(program, path) == ("failed", "host", "a result")
+            assert bench.launch_in_vain(program, path) == ("failed", "expired", "a result")

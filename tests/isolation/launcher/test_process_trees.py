@@ -318,7 +318,7 @@ def test_a_silent_launcher_is_woken_or_else_replaced_and_its_tasks_run_on(
 def test_a_launch_whose_lease_is_over_starts_nothing(real: RealBench, make_launch: Launch) -> None:
     real.send(make_launch(A, SLEEP, lease=Lease(1, until_us=1)))
 
-    assert real.expect(ContainerFailed, A) == ContainerFailed(A, "host", LEASE_LOST)
+    assert real.expect(ContainerFailed, A) == ContainerFailed(A, "expired", LEASE_LOST)
 
 
 def test_exits_kept_by_a_killed_launcher_are_told_by_the_next(real: RealBench, make_launch: Launch) -> None:
@@ -510,4 +510,4 @@ def test_a_port_that_another_program_holds_fails_the_launch(real: RealBench, mak
         port = stranger.getsockname()[1]
         real.send(make_launch(A, Command(("true",), ports=(port,))))
 
-        assert real.expect(ContainerFailed, A) == ContainerFailed(A, "port", port_taken_text(port))
+        assert real.expect(ContainerFailed, A) == ContainerFailed(A, "port", port_taken_text(port), port)

@@ -378,7 +378,7 @@ def test_a_call_whose_worker_was_never_started_by_a_restarted_agent_is_run_again
     (task,) = bench.offer()
     (ask,) = sent(bench.update(task, TaskState.DROPPED, reason=Reason.AGENT_RESTARTED), ReadFile)
 
-    bench.get(FileData(ask.operation_id, 0, 0, error=REMOVED), SANDBOX)
+    bench.get(FileData(ask.operation_id, 0, 0, error=REMOVED, problem="removed"), SANDBOX)
 
     assert [task.task_id for task in bench.offer()] == ["call-1-1"]
 
@@ -680,7 +680,14 @@ def test_after_its_failover_timeout_started_calls_are_lost_and_the_others_run_in
     bench.submit(0, 1)
     (started,) = bench.offer(cpus=1.5)
     bench.effects(lambda: bench.driver.on_link_lost(bench.ctx, node_of(MASTER)))
-    refusal = Refused("removed", EXPIRED, True, operation_id=bench.driver.subscription.operation_id, about="Subscribe")
+    refusal = Refused(
+        "removed",
+        EXPIRED,
+        True,
+        operation_id=bench.driver.subscription.operation_id,
+        about="Subscribe",
+        has_expired=True,
+    )
 
     (again,) = sent(bench.get(refusal), Subscribe)
     assert not sent(bench.get(refusal), Subscribe)

@@ -256,6 +256,7 @@ class LeaderTerm:
 
     def _announce_frameworks(self, ctx: Context) -> None:
         changed = self.cluster.changed_frameworks
+        self.cluster.changed_frameworks = {}
         for framework in changed:
             self.composition.emit("framework_changed", ctx, framework)
 

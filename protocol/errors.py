@@ -62,10 +62,6 @@ class StorageError(MesosActorError):
     """An I/O error, or data that is corrupt, locked by another process, or written by a newer version."""
 
 
-class StoreDamaged(StorageError):
-    """The store of an agent or a framework is corrupt or incomplete."""
-
-
 class DiskFull(StorageError):
     """The disk is full. Stored data is unchanged; retry the write when there is free space."""
 

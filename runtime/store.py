@@ -26,7 +26,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from ..protocol.errors import DiskFull, LocalError, StorageError, StoreDamaged
+from ..protocol.errors import DiskFull, LocalError, StorageError
 from ..protocol.messages.base import Record
 from ..transport.codec import decode_record, encode_record
 from .storage.high_water import MARK_BYTES, decode_mark, encode_mark
@@ -62,6 +62,10 @@ _WAL_INDEX = struct.Struct("=14xHI")
 
 Kept = Sequence[tuple[str, str, bytes]]
 Gone = Sequence[tuple[str, str]]
+
+
+class StoreDamaged(StorageError):
+    """The store of an agent or a framework is corrupt or incomplete."""
 
 
 class Seals:

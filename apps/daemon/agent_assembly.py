@@ -44,7 +44,7 @@ from ...isolation.sandbox import FileSandbox
 from ...isolation.selection import Choice, choose, unenforced
 from ...isolation.transfer.port import TransfersPort
 from ...protocol import environment
-from ...protocol.errors import ConfigError, DiskFull, StorageError, StoreDamaged
+from ...protocol.errors import ConfigError, DiskFull, StorageError
 from ...protocol.ids import ContainerId, address, host_of
 from ...protocol.messages.values import OutputLimit
 from ...protocol.resources.bundle import Resources
@@ -52,7 +52,7 @@ from ...runtime.config_values import master_addresses
 from ...runtime.credentials import contexts_dir, known_masters
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime
-from ...runtime.store import NAMED, SqliteStore, lock_directory
+from ...runtime.store import NAMED, SqliteStore, StoreDamaged, lock_directory
 from ...runtime.work_directory import location_of
 from ...transport import master_list
 from ...transport.security import Keys, user_key_dir

@@ -213,6 +213,10 @@ class Locate(Struct, frozen=True, tag="locate", tag_field="do"):
     owner: Token = ""
 
 
+class Show(Struct, frozen=True, tag="show", tag_field="do"):
+    """Asks for every `ActorInfo`. Unlike a `Location`, it has no key, so the right to read the job suffices."""
+
+
 class ActorInfo(Struct, frozen=True):
     """An actor as its supervisor sees it."""
 

@@ -11,7 +11,6 @@ import msgspec
 
 from ...actors.constraints import first_unmet, parse_constraint, with_constraints
 from ...actors.framework import Framework
-from ...protocol import instructions
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
 from ...protocol.message_sizes import MAX_TASKS_BYTES
@@ -47,7 +46,7 @@ MAX_SHAPES = 20
 """Limit on the kinds of waiting actors that are declared as demand."""
 _PATIENCE = "patience/"
 """Followed by a task's id: the timer that ends the wait for its unreachable host."""
-_ORDERS = msgspec.json.Decoder(frames.Order | instructions.Show)
+_ORDERS = msgspec.json.Decoder(frames.Order | frames.Show)
 _FROM_WORKER = msgspec.msgpack.Decoder(frames.FromWorker)
 
 
@@ -97,7 +96,7 @@ class ActorSupervisor(Framework):
     def on_instruction(self, instruction: Instruction) -> None:
         try:
             order = _ORDERS.decode(instruction.data)
-            if isinstance(order, instructions.Show):  # an `ActorInfo` has no key, so whoever may read the job may ask
+            if isinstance(order, frames.Show):
                 actors = [location.info for location in self.directory.locate(self.directory.entries)]
                 self.answer(instruction, data=msgspec.json.encode({"name": self.name, "actors": actors}))
                 return

@@ -498,5 +498,5 @@ def test_an_offer_that_counts_against_a_guarantee_is_noticed(monkeypatch: pytest
     an_offer_does_not_put_a_task_above_its_guarantee()
     monkeypatch.setattr(PreemptionSearch, "_offered", lambda *_: 0)
 
-    with pytest.raises(AssertionError, match=r"\(1, 1\) == \(0, 0\)"):
+    with pytest.raises(AssertionError, match=r"1 == 0\n.*where 1 = running"):
         an_offer_does_not_put_a_task_above_its_guarantee()

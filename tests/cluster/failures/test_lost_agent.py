@@ -43,19 +43,24 @@ def test_a_frozen_agents_tasks_run_elsewhere_and_never_twice_in_the_end(two: Clu
 @pytest.mark.thorough
 def test_run_gets_the_output_of_its_second_attempt(two: Cluster, tmp_path: Path) -> None:
     line = f"echo on $MESOS_AGENT_ID; {gate(tmp_path / 'go')}; echo end"
-    run = two.spawn_cli("run", "--cpus", "0.1", "--shell", "--", line)
-    first = until(run.out, "the first line").split()[1]
+    file = tmp_path / "out"
+    file.touch()
+    run = two.spawn_cli("run", "--name", "t", "--stdout", str(file), "--cpus", "0.1", "--shell", "--", line)
+    first = until(file.read_text, "the first line").split()[1]
     hostname = two.rows("agents", agent_id=first)[0]["hostname"]
     process = two.members[hostname]
     process.signal(signal.SIGSTOP)
-    until(lambda: run.out().count("on ") == 2, "the first line of the second attempt")
+    earlier = tmp_path / ".out.before-t.0.1.stdout"
+    until(earlier.exists, "the start of the second attempt")
     (tmp_path / "go").touch()
     ended = run.ended()
     process.signal(signal.SIGCONT)
 
     assert ended.status == 0, ended
-    assert ended.out.split()[-1] == "end"
-    assert ended.out.split()[3] != first
+    _, second, last_word = file.read_text().split()
+    assert second != first
+    assert last_word == "end"
+    assert earlier.read_text() == f"on {first}\n"
 
 
 @pytest.mark.thorough

@@ -29,7 +29,7 @@ from ..host_paths.accounts import refresh_account
 from ..host_paths.processes import cancelled_by, helper_of
 from ..host_paths.rights import Reader, ReadRules
 from ..images.errors import FULL_ERRNOS, ImageError, image_failure_text
-from ..images.logins import login_of
+from ..images.logins import Login, login_of
 from ..images.source import open_regular
 from ..inside import real_path
 from ..mount_table import read_mounts
@@ -39,7 +39,7 @@ from ..pipeline.helper_process import FetchError
 from ..pipeline.isolator import IsolatorError
 from . import exits, team_images
 from .engine import Engine, EngineError, ignoring
-from .private_images import ImagePermit
+from .private_images import ImagePermit, LastPin
 from .processes import is_in_container, runs_in_container
 from .relay import Relay, RelayReport
 from .saved_states import SavedState, save_state
@@ -187,6 +187,25 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         """Make the image available according to the pull policy. Returns its name in the engine."""
         spec = spec_of(launch.command)
         reference = parse_image_reference(spec.image)
+        try:
+            login = login_of(launch, self.options.auth_file)
+        except ImageError as error:
+            raise IsolatorError("fetch", image_failure_text(error)) from None
+
+        last_pin = LastPin(self.options.work_dir / "pinned-images", launch, login)
+        if reference.tagged_name and not reference.digest and spec.pull == "missing":
+            name = last_pin.read()
+            if name and self._engine.has_image(name):
+                return name
+
+        name = self._fetch_image(launch, login)
+        if reference.tagged_name and spec.pull != "never":
+            last_pin.write(name if reference.digest else "")  # an image that was pulled by its tag is newer
+        return name
+
+    def _fetch_image(self, launch: LaunchContainer, login: Login | None) -> str:
+        spec = spec_of(launch.command)
+        reference = parse_image_reference(spec.image)
         on_disk = reference.transport == DOCKER_ARCHIVE
         if on_disk and launch.is_of_a_team and launch.principal not in TRUSTED:
             # The engine takes the names in a tarball for all its users, so they could replace another team's image.
@@ -196,10 +215,6 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             raise IsolatorError("fetch", f"image: {spec.image!r} is the agent's own; name the image that it is made of")
         if reference.digest:
             name = f"{reference.registry}/{reference.repository}@{reference.digest}"
-        try:
-            login = login_of(launch, self.options.auth_file)
-        except ImageError as error:
-            raise IsolatorError("fetch", image_failure_text(error)) from None
         permit = ImagePermit(self.options.work_dir / "private-images", launch, login)
         # In this order: another team's pull is recorded before its image appears.
         if spec.pull != "always" and name and self._engine.has_image(name) and permit.is_granted():

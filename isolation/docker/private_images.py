@@ -20,6 +20,8 @@ from .engine import EngineError
 
 MAX_PERMITS = 200
 """For one repository. The oldest are forgotten, which costs their holders a request to the registry."""
+MAX_PINS = 2_000
+"""For the host. The oldest are forgotten, and those tags then need their registry."""
 _LOCK = threading.Lock()
 
 
@@ -64,3 +66,29 @@ class ImagePermit:
             self._pull.unlink(missing_ok=True)
             for old in sorted(self._repository.iterdir(), key=lambda path: path.stat().st_mtime_ns)[:-MAX_PERMITS]:
                 old.unlink()
+
+
+class LastPin:
+    """The engine's name of the image that a team last ran under the tag of `launch`. Methods raise OSError.
+
+    While the registry is away, a new job can name only the tag. The engine's own tags cannot serve for that: they are
+    for all teams, and a user may write any digest behind a tag.
+    """
+
+    def __init__(self, directory: Path, launch: LaunchContainer, login: Login | None) -> None:
+        reference = parse_image_reference(launch.command.image)
+        self._path = directory / _digest(reference.tagged_name, launch.team_name, fingerprint(login))
+
+    def read(self) -> str:
+        """Return the name; empty if there is none."""
+        with _LOCK:
+            return self._path.read_text() if self._path.exists() else ""
+
+    def write(self, name: str) -> None:
+        """Record an image that the launch has been allowed to use."""
+        if self.read() != name:
+            with _LOCK:
+                self._path.parent.mkdir(mode=0o700, exist_ok=True)
+                self._path.write_text(name)
+                for old in sorted(self._path.parent.iterdir(), key=lambda path: path.stat().st_mtime_ns)[:-MAX_PINS]:
+                    old.unlink()

@@ -270,6 +270,14 @@ class ImageStore:
         finally:
             source.close()
 
+    def add_name(self, image: StoredImage, reference: str) -> None:
+        """Let `find` return a stored image for this name too. Raises ImageError."""
+        try:
+            with self._staging() as staging:
+                self._commit_image(image, reference, staging)
+        except OSError as error:
+            raise from_os_error("the image's name", error) from None
+
     def _has_layer(self, diff_id: str) -> bool:
         return self._layer(diff_id) is not None
 
@@ -608,10 +616,13 @@ def provide(
         return found
     if spec.pull == "never":
         raise ImageError(f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
-    return store.add(
+    image = store.add(
         RegistrySource(reference, registries, login=login),
         name,
         fingerprint(login),
         reference.registry,
         LAYERS_AT_A_TIME,
     )
+    if reference.digest and reference.tagged_name:  # while the registry is away, a new job can name only the tag
+        store.add_name(image, reference.tagged_name + fingerprint(login))
+    return image

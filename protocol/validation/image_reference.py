@@ -60,6 +60,11 @@ class ImageReference(Value, frozen=True):
     def is_on_disk(self) -> bool:
         return self.transport in _ON_DISK
 
+    @property
+    def tagged_name(self) -> str:
+        """The full name without its digest; empty unless it has a tag in a registry."""
+        return f"{self.registry}/{self.repository}:{self.tag}" if self.tag and not self.is_on_disk else ""
+
     def __str__(self) -> str:
         if self.is_on_disk:
             return f"{self.transport}:{self.path}" + (f":{self.tag}" if self.tag else "")

@@ -9,8 +9,11 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+import urllib3
 from msgspec.structs import replace
 
+from mesos_actor.isolation.images.manifest import OCI_MANIFEST
+from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed
 from mesos_actor.protocol.messages.exec_sessions import SendSignal
 from mesos_actor.protocol.messages.values import Command, Volume
@@ -82,6 +85,22 @@ def test_an_image_that_the_registry_lacks_fails_the_fetch(bench: ImageBench) -> 
     bench.send(launch_in_image(TASK, Command(("true",), container=replace(SPEC, image=f"{REGISTRY}/busybox:none"))))
 
     assert bench.expect(ContainerFailed, TASK).reason == "fetch"
+
+
+def test_a_tag_that_cannot_be_pulled_starts_the_image_that_the_same_team_has_pinned(bench: ImageBench) -> None:
+    with urllib3.PoolManager() as pool:
+        answer = pool.request("HEAD", f"http://{REGISTRY}/v2/busybox/manifests/1", headers={"Accept": OCI_MANIFEST})
+    tag = f"{REGISTRY}/busybox:away"
+
+    def launch(name: str, image: str, team: str) -> ContainerId:
+        command = Command(("true",), user="4321:4321", container=replace(SPEC, image=image))
+        bench.send(launch_in_image(ContainerId(name), command, private=True, principal=team, team_name=team))
+        return ContainerId(name)
+
+    pinned = launch("pinned", f"{tag}@{answer.headers['Docker-Content-Digest']}", "ads")
+    assert bench.expect(ContainerExited, pinned).exit_status == 0
+    assert bench.expect(ContainerExited, launch("own", tag, "ads")).exit_status == 0
+    assert bench.expect(ContainerFailed, launch("other", tag, "maps")).reason == "fetch"
 
 
 def test_a_read_only_volume_can_only_be_read(bench: ImageBench, tmp_path: Path) -> None:

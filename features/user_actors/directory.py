@@ -12,6 +12,8 @@ from typing import Literal
 
 import msgspec
 
+from mesos_actor._version import __version__
+
 from ...actors.constraints import parse_constraint
 from ...protocol.durations import rounded_up
 from ...protocol.errors import InvalidInput, Unavailable
@@ -74,6 +76,8 @@ class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
     hostname: str = ""
     executor_id: str = ""
     executor_resources: Resources = Resources()
+    #: The release that has launched its worker. A task can join a worker only with the very same command.
+    release: str = ""
     #: What follows the end of the current incarnation, which is being killed. With no incarnation: the final state.
     fate: Literal["", "restart", "stopped", "failed"] = ""
     keeps_state: bool = True
@@ -296,6 +300,7 @@ class Directory:
     def launch(self, entry: Entry, agent_id: str, hostname: str, executor_id: str, resources: Resources) -> None:
         """Record where the actor's next incarnation runs. `resources` are those of the executor itself."""
         entry.executor_resources = resources
+        entry.release = __version__
         entry.agent_id = agent_id
         entry.hostname = hostname
         entry.executor_id = executor_id

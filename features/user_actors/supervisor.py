@@ -9,6 +9,8 @@ from functools import partial
 
 import msgspec
 
+from mesos_actor._version import __version__
+
 from ...actors.constraints import first_unmet, parse_constraint, with_constraints
 from ...actors.framework import Framework
 from ...protocol.errors import InvalidInput, Unavailable
@@ -336,7 +338,7 @@ class _Site:
     def note(self, entry: Entry, has_worker: bool) -> None:
         """Count an actor on this agent."""
         self._members[entry.spec.group] += entry.spec.group is not None
-        if entry.spec.shared and has_worker:
+        if entry.spec.shared and has_worker and entry.release == __version__:
             self._shared[_process_key(entry)] = entry
 
     def rank(self, group: str | None) -> tuple[int, int]:

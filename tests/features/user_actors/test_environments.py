@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor import Command
 from mesos_actor.features.user_actors.directory import Directory
 from mesos_actor.features.user_actors.frames import Delegate, Done, Spawn, Spec, Stop
 from mesos_actor.protocol.errors import InvalidInput
@@ -65,3 +66,16 @@ def test_a_child_gets_no_more_rights_than_its_parent(rights: dict[str, Any], par
 
     assert isinstance(done, Done)
     assert ("child" in directory.entries) == parent_has_them == (not done.refusal)
+
+
+def test_a_child_has_its_parents_surroundings_whatever_it_asks_for() -> None:
+    directory = Directory({}, lambda *_: None, 0)
+    confined = Command((), user="guest")
+    directory.execute(Spawn("1", ("parent",), replace(SPEC, surroundings=confined), b"code"), 0)
+    parent = directory.entries["parent"]
+    directory.launch(parent, "agent", "host", "worker", Resources())
+    greedy = replace(SPEC, surroundings=Command((), user="root", secrets=("token",)))
+
+    directory.on_worker("worker", Delegate(parent.task_id, Spawn("2", ("child",), greedy, b"code")), 0)
+
+    assert directory.entries["child"].spec.surroundings == confined

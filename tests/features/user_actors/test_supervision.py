@@ -9,7 +9,7 @@ import pytest
 from mesos_actor import ActorCrashed, Framework, NotDelivered, OutcomeUnknown, Ref
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.leader_state.term_tables import Replies
-from mesos_actor.features.user_actors import directory, state
+from mesos_actor.features.user_actors import directory, state, supervisor
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.base import Message
@@ -305,3 +305,34 @@ def test_masters_that_are_shutting_down_fail_neither_an_order_nor_a_scheduler(mo
     sim.run(5)
 
     assert errors == []
+
+
+def test_a_time_limit_counts_across_restarts_and_ends_the_actor_for_good() -> None:
+    sim = cluster(agents=1)
+    actors = sim.actors()
+    limited = actors.spawn(Ledger, time_limit="1m", restart="permanent")
+    sim.run(40)
+    crash(limited)
+    sim.run(15)
+    assert actors.info(limited).state == "running"
+
+    sim.run(15)
+
+    assert actors.info(limited).state == "failed"
+    assert "time limit of 60 s" in actors.info(limited).reason
+
+
+def test_a_shared_actor_joins_no_worker_of_an_earlier_release(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = cluster(agents=1)
+    actors = sim.actors()
+    pair = [actors.spawn(Ledger, shared=True) for _ in range(2)]
+    for actor in pair:
+        actor.ask(Ledger.read).result()
+
+    # The master refuses a task whose executor differs from the running one in anything.
+    monkeypatch.setattr(supervisor, "SHUTDOWN_GRACE_MS", 1_234)
+    for module in (supervisor, directory):
+        monkeypatch.setattr(module, "__version__", "99")
+    crash(pair[0])
+
+    assert pair[0].ask(Ledger.read).result() == []

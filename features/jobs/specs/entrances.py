@@ -47,6 +47,7 @@ _WORKERS = _ATTENDED | {
         "it needs a container for each task, and a worker's container serves many; use Commands"
     ),
     "stop_signal warn_before warn_signal requeues": "a worker handles its signals and its exit itself; use Commands",
+    "container.network": "a worker must reach its agent and your program; use Commands",
     "placement max_agent_losses": "workers are placed and replaced by rules of their own; see constraints",
 }
 

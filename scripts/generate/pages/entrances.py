@@ -45,7 +45,10 @@ A task's own key replaces that default, except that `env`, `secret_env`, `secret
 
 A key either has its effect or is refused. A batch takes all keys of a batch and of a task, whether the batch comes from
 `apply`, `submit` or `Jobs`. Only [services](job-files.md#services) have keys such as `update` and `volume`, and only
-[cron jobs](job-files.md#cron-jobs) have keys such as `schedule`. The other exceptions follow.
+[cron jobs](job-files.md#cron-jobs) have keys such as `schedule`.
+
+In a file with several services, `[[service]]` lists the services, and `after` orders them. For actors,
+`failover_timeout` is how long those that are not detached outlive their program. The other exceptions follow.
 """
 
 

@@ -108,7 +108,7 @@ def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytes
     assert cli("run", "--image", "host/python:3", "--volume", "/a:/b:ro", "--volume", "/c:/d", *options).status == 0
     assert cli("run", "--", "x").status == 0
     for given in ("", "/app"):
-        assert cli("run", "--image", "host/python:3", "--entrypoint", given, "--", "x").status == 0
+        assert cli("run", "--image", "host/python:3", "--pull", "never", "--entrypoint", given, "--", "x").status == 0
     assert cli("run", "--entrypoint", "/app", "--", "x").status == 2
     assert cli("run", "--image", "host/python:3", "--entrypoint", "/app", "--shell", "--", "x").status == 2
     assert cli("run", "--revocable", "--revocable-cpus", "--", "x").status == 2
@@ -122,7 +122,7 @@ def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytes
     assert specs[0].task[0].to_command() == Command((), container=expected, stop_signal="")
     assert specs[1].task[0].to_command() == Command(("x",), stop_signal="")
     others = [spec.task[0].to_command().container for spec in specs[2:]]
-    assert others == [ContainerSpec("host/python:3", entrypoint=given) for given in ((), ("/app",))]
+    assert others == [ContainerSpec("host/python:3", pull="never", entrypoint=given) for given in ((), ("/app",))]
 
 
 # -- help

@@ -715,3 +715,21 @@ def test_a_large_result_is_not_given_up_while_the_masters_are_away_too() -> None
     bench.get(FileData(asks[-1].operation_id, 0, 1, VALUE), SANDBOX)
 
     assert bench.settled == {0: (VALUE, "")}
+
+
+@pytest.mark.parametrize(
+    ("reason", "option"),
+    [
+        (Reason.MAX_COMPLETION_TIME_REACHED, "time_limit="),
+        (Reason.CONTAINER_LIMITATION_MEMORY, "mem="),
+        (Reason.CONTAINER_LIMITATION_DISK, "disk="),
+    ],
+)
+def test_a_call_that_a_limit_has_ended_names_the_option(reason: Reason, option: str) -> None:
+    bench = Bench()
+    bench.submit(1)
+    (task,) = bench.offer()
+
+    bench.update(task, TaskState.FAILED, ENDED, reason=reason, message="ended by signal 15")
+
+    assert f"ask for more with {option}" in str(bench.settled[1])

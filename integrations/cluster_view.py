@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +26,12 @@ def rows(what: str, **match: str) -> list[dict[str, Any]]:
 def live_tasks() -> list[dict[str, Any]]:
     """The tasks that have not ended."""
     return [row for row in rows("tasks") if row["state"] not in TERMINAL]
+
+
+def time_limit_ms(task: dict[str, Any]) -> int:
+    """The time limit of a task, which its row lacks."""
+    shown = subprocess.check_output([sys.executable, "-m", "mesos_actor", "show", task["task_id"], "--json"])
+    return int(json.loads(shown)["tasks"][0]["time_limit_ms"])
 
 
 def command_lines(*texts: str) -> dict[int, str]:

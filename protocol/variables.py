@@ -63,6 +63,11 @@ def expand(text: str, facts: Mapping[str, Any]) -> str:
     return VARIABLE.sub(lambda found: value_of(found[1], facts), text)
 
 
+def escaped(text: str) -> str:
+    """Return what `expand` turns into `text`, for a text that was not written with variables in mind."""
+    return re.sub(r"\{\{|\$", r'{{ "\g<0>" }}', text)
+
+
 def with_texts(task: Task, change: Callable[[str], str]) -> Task:
     """Return the command task with `change` applied to its arguments, its variables and the commands of its checks."""
     assert task.command is not None

@@ -22,15 +22,13 @@ from redis import Redis
 WORKERS = {
     "n_workers": 2,
     "cpus": 0.5,
-    "memory": "768MiB",
+    "mem": "768MiB",
     "name": "flow-workers",
     "role": "shop/flow",
     "scheduler_options": {"dashboard_address": "127.0.0.1:0"},
-    "job_options": {
-        "files": {"shop.py": Path(shop.__file__).read_bytes()},
-        "env": {"STORAGE": os.environ["STORAGE"]},
-        "secrets": ["password"],
-    },
+    "files": {"shop.py": Path(shop.__file__).read_bytes()},
+    "env": {"STORAGE": os.environ["STORAGE"]},
+    "secrets": ["password"],
 }
 
 

@@ -8,4 +8,5 @@ streams    brings a command's output to its listener, by `reads`
 input      feeds a command's standard input
 waits      tells why commands do not start
 results    the public values
+adapters   checks the options of the adapters in integrations/
 """

@@ -41,7 +41,7 @@ class Airflow:
             "API__BASE_URL": f"http://127.0.0.1:{self.port}",
             "SCHEDULER__USE_JOB_SCHEDULE": "False",
             "SCHEDULER__ORPHANED_TASKS_CHECK_INTERVAL": "5",
-            "MESOS_ACTOR__JOB_OPTIONS": json.dumps({"kill_grace_s": 5, "env": worker}),
+            "MESOS_ACTOR__JOB_OPTIONS": json.dumps({"kill_grace": 5, "env": worker}),
         }
         self.environment = {**os.environ, "AIRFLOW_HOME": str(home)} | {f"AIRFLOW__{k}": v for k, v in settings.items()}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -133,7 +133,7 @@ def test_failures_are_retried_by_airflow_and_jobs_that_cannot_start_say_why(airf
     }
     assert len(set((airflow.home / "attempts").read_text().split())) == 2
     events = dict(airflow.select("select task_id, extra from log where event = 'state mismatch'"))
-    assert "'cpu'" in events["misspelt"] and "/no/such/directory" in events["cannot_start"]
+    assert "cpu: unknown key" in events["misspelt"] and "/no/such/directory" in events["cannot_start"]
 
 
 def test_the_token_is_in_a_private_file_and_marking_a_task_failed_ends_its_job(airflow: Airflow) -> None:

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from cluster_view import live_tasks
+from cluster_view import live_tasks, time_limit_ms
 
-from mesos_actor import DetachedCommands
+from mesos_actor import DetachedCommands, InvalidInput
 from mesos_actor.testing import LocalCluster
 
 if TYPE_CHECKING:  # importing Airflow writes to HOME, which the fixture has to replace first
@@ -23,6 +23,7 @@ def executor(two_agents: LocalCluster, tmp_path: Path, monkeypatch: pytest.Monke
     python.write_text("#!/bin/sh\nexec sleep 600\n")
     python.chmod(0o755)
     monkeypatch.setenv("AIRFLOW__MESOS_ACTOR__PYTHON", str(python))
+    monkeypatch.setenv("AIRFLOW__MESOS_ACTOR__JOB_OPTIONS", '{"time_limit": "1h", "role": "lab"}')
     from mesos_actor_airflow import MesosActorExecutor
 
     executor = MesosActorExecutor()
@@ -86,8 +87,20 @@ def test_the_executor_outlives_a_teardown(executor: MesosActorExecutor, two_agen
     assert next_event(executor, two_agents, queue(executor, "second"))[0] == "running"
 
 
-@pytest.mark.parametrize("options", [{"retries": 1}, {"env": "A=1"}, {"cpus": -1}])
+@pytest.mark.parametrize("options", [{"retries": 1}, {"env": "A=1"}, {"cpus": -1}, {"mem_mb": 1}, {"role": "a"}])
 def test_wrong_options_fail_only_their_task(executor: MesosActorExecutor, options: dict[str, object]) -> None:
     state, why = executor.event_buffer[queue(executor, "wrong", **options).key]
     assert state == "failed" and next(iter(options)) in why
     assert not executor.running and not executor.queued_tasks
+
+
+def test_options_arrive(executor: MesosActorExecutor, two_agents: LocalCluster) -> None:
+    assert next_event(executor, two_agents, queue(executor, "sized", mem="2GiB"))[0] == "running"
+    [task] = live_tasks()
+    assert (task["role"], time_limit_ms(task), task["resources"]["mem"]) == ("lab", 3_600_000, 2048)
+
+
+def test_an_old_setting_is_refused(executor: MesosActorExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AIRFLOW__MESOS_ACTOR__FAILOVER_TIMEOUT_S", "60")
+    with pytest.raises(InvalidInput, match="give 'failover_timeout' in job_options"):
+        executor.start()

@@ -14,6 +14,7 @@ from typing import Any
 
 import psutil  # type: ignore[import-untyped]
 import pytest
+from cluster_view import rows, time_limit_ms
 from distributed import Client, Security
 
 from mesos_actor import CommandState, LocalError, Unavailable
@@ -167,6 +168,20 @@ def test_waiting_jobs_are_given_up_first_and_closing_ends_all(
     assert [state.is_terminal for state in asyncio.run(use())] == [True] * 3
 
 
+def test_options_arrive_also_from_an_event_loop(two_agents: LocalCluster, tmp_path: Path) -> None:
+    (tmp_path / "sent").write_text("along")
+
+    async def use() -> None:
+        cluster = new_cluster(1, mem="1.5GiB", time_limit="1h", workdir=tmp_path, asynchronous=True)
+        async with cluster, Client(cluster, asynchronous=True) as client:
+            assert await client.submit(Path("sent").read_text) == "along"
+            [task] = rows("tasks", task_id=await client.submit(os.getenv, "MESOS_TASK_ID"))
+            assert (time_limit_ms(task), task["resources"]["mem"]) == (3_600_000, 1536)
+            assert [one.memory_limit for one in cluster.scheduler.workers.values()] == [1536 << 20]
+
+    asyncio.run(use())
+
+
 def test_a_worker_that_cannot_start_says_why(two_agents: LocalCluster) -> None:
     with new_cluster(1, python="/no/python") as cluster, pytest.raises(Unavailable, match="/no/python: not found"):
         cluster.wait_for_workers(1)
@@ -175,8 +190,11 @@ def test_a_worker_that_cannot_start_says_why(two_agents: LocalCluster) -> None:
 @pytest.mark.parametrize(
     ("options", "text"),
     [
-        ({"job_options": {"retries": 1}}, "job_options: 'retries'"),
-        ({"job_options": {"constraints": ["nonsense"]}}, "nonsense"),
+        ({"retries": 1}, "retries: a worker"),
+        ({"constraints": ["nonsense"]}, "nonsense"),
+        ({"memory": "1GiB"}, "is now called mem"),
+        ({"time_limit_s": 1}, "is now called time_limit"),
+        ({"job_options": {}}, "give its keys as arguments"),
         ({"worker_options": {"plugins": [object()]}}, "worker_options: plugins"),
         ({"cpus": -1}, "cpus"),
     ],

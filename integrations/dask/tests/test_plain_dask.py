@@ -16,7 +16,7 @@ from mesos_actor.testing import LocalCluster
 
 @pytest.fixture(scope="module")
 def pool(two_agents: LocalCluster) -> Iterator[ClusterExecutor]:
-    with ClusterExecutor(max_workers=2, mem_mb=1024) as executor:
+    with ClusterExecutor(max_workers=2, mem=1024) as executor:
         yield executor
 
 

@@ -14,9 +14,10 @@ from typing import Any
 
 import ipyparallel as ipp
 import pytest
-from cluster_view import command_lines, live_tasks, rows
+from cluster_view import command_lines, live_tasks, rows, time_limit_ms
 from traitlets.config import Config
 
+from mesos_actor import InvalidInput
 from mesos_actor.testing import LocalCluster
 
 WAIT_S = 120
@@ -71,6 +72,24 @@ def test_engines_are_interrupted_and_restarted_over_curve(
             assert rc[1].apply_sync(os.getenv, "MESOS_TASK_ID") == task["task_id"]
 
     asyncio.run(main())
+
+
+def test_options_arrive_and_the_environment_stays_as_it_is(tmp_path: Path) -> None:
+    (tmp_path / "sent").write_text("along")
+    text = "{{ x }} ${HOST} {{ copy }}"
+    with cluster_of(1, job_options={"time_limit": "1h", "workdir": tmp_path}, environment={"TEXT": text}) as rc:
+        assert rc[0].apply_sync(Path("sent").read_text) == "along"
+        assert rc[0].apply_sync(os.getenv, "TEXT") == text
+        assert [time_limit_ms(task) for task in live_tasks()] == [3_600_000]
+
+
+def test_an_old_setting_is_refused() -> None:
+    cluster = cluster_of(1, mem_mb=1)
+    try:
+        with pytest.raises(InvalidInput, match="give 'mem' in job_options"):
+            cluster.start_cluster_sync()
+    finally:
+        cluster.stop_cluster_sync()
 
 
 def test_engines_that_crash_fail_the_start_and_show_their_output(caplog: pytest.LogCaptureFixture) -> None:

@@ -22,7 +22,7 @@ from sklearn import datasets, svm
 from sklearn.model_selection import GridSearchCV
 from threadpoolctl import threadpool_info
 
-from mesos_actor import Resources, WorkerLost
+from mesos_actor import InvalidInput, Resources, WorkerLost
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import read_process
 from mesos_actor.testing import LocalCluster
@@ -77,7 +77,7 @@ def test_all_workers_means_the_cluster_also_inside_an_event_loop() -> None:
         with parallel_config(NAME, **options):
             return int(joblib.effective_n_jobs(-1))
 
-    assert [asyncio.run(count(**options)) for options in ({}, {"cpus": 2}, {"mem_mb": 2500}, {"cpus": 9})] == [
+    assert [asyncio.run(count(**options)) for options in ({}, {"cpus": 2}, {"mem": "2500MiB"}, {"cpus": 9})] == [
         8,
         4,
         6,
@@ -183,8 +183,15 @@ def test_options_of_parallel_reach_the_cluster_and_unknown_ones_are_refused() ->
     assert [row["name"] for row in Connection(timeout_s=30).query("frameworks", {"framework_id": framework})] == [
         "tuning"
     ]
-    with pytest.raises(TypeError, match="max_workers: the backend has no such option"):
+    with pytest.raises(InvalidInput, match="max_workers: the backend has no such option"):
         frameworks(max_workers=3)
+    with pytest.raises(InvalidInput, match="is now called mem"):
+        frameworks(mem_mb=3)
+
+
+def test_a_time_limit_ends_a_call() -> None:
+    with parallel_config(NAME, n_jobs=2, time_limit="1s"), pytest.raises(WorkerLost, match="time"):
+        Parallel()([delayed(time.sleep)(600)])
 
 
 def test_a_script_ends_although_its_workers_are_kept() -> None:

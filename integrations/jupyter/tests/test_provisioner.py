@@ -15,10 +15,11 @@ from typing import Any
 
 import pytest
 import websocket
-from cluster_view import command_lines, live_tasks, rows
+from cluster_view import command_lines, live_tasks, rows, time_limit_ms
 from jupyter_client.blocking.client import BlockingKernelClient
 from jupyter_client.manager import KernelManager, start_new_kernel
 
+from mesos_actor import InvalidInput
 from mesos_actor.testing import LocalCluster
 
 SPECIFICATION = Path(__file__).parents[1] / "cluster"
@@ -106,7 +107,7 @@ def test_a_client_keeps_working_after_a_restart_on_another_agent(kernel: Kernel)
     output_of(client, "kept = 42")
     [before] = live_tasks()
     assert manager.provisioner is not None
-    manager.provisioner.set_trait("constraints", [f"hostname!={before['hostname']}"])
+    manager.provisioner.set_trait("job_options", {"constraints": [f"hostname!={before['hostname']}"]})
     manager.restart_kernel()
     client.wait_for_ready(WAIT_S)
     [after] = live_tasks()
@@ -135,13 +136,33 @@ def test_a_killed_task_is_a_dead_kernel_that_can_be_restarted(kernel: Kernel, tw
 
 def test_a_kernel_that_fits_nowhere_fails_to_start_and_says_why() -> None:
     with pytest.raises(TimeoutError, match="no agent started a kernel with 100 cpus"):
-        manager_with(cpus=100, launch_timeout_s=1).start_kernel()
+        manager_with(job_options={"cpus": 100}, launch_timeout_s=1).start_kernel()
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_a_misspelt_setting_is_refused() -> None:
     with pytest.raises(ValueError, match="'cpu' is unknown"):
         manager_with(cpu=2).start_kernel()
+    with pytest.raises(InvalidInput, match="give 'mem' in job_options"):
+        manager_with(mem_mb=2).start_kernel()
+
+
+def test_options_arrive_and_the_environment_stays_as_it_is(tmp_path: Path) -> None:
+    (tmp_path / "src").mkdir()
+    (tmp_path / "src/sent").write_text("along")
+    name = "{{ x }} $PORT0 {{ copy }}.ipynb"
+    manager = manager_with(job_options={"time_limit": "1h", "workdir": str(tmp_path), "cwd": "src"})
+    manager.start_kernel(env={"JPY_SESSION_NAME": name})
+    client = manager.blocking_client()
+    try:
+        client.start_channels()
+        client.wait_for_ready(WAIT_S)
+        assert output_of(client, "print(open('sent').read())") == "along"
+        assert output_of(client, "import os; print(os.environ['JPY_SESSION_NAME'])") == name
+        assert [time_limit_ms(task) for task in live_tasks()] == [3_600_000]
+    finally:
+        client.stop_channels()
+        manager.shutdown_kernel(now=True)
 
 
 def test_jupyter_execute_runs_a_notebook(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 import parsl
 import pytest
 from app_functions import hang_once, meet
-from cluster_view import live_tasks, rows
+from cluster_view import live_tasks, rows, time_limit_ms
 from parsl import Config, HighThroughputExecutor, python_app
 from parsl.executors.errors import BadStateException
 from parsl.jobs.states import JobState
@@ -111,6 +111,18 @@ def test_a_block_that_is_out_of_memory(two_agents: LocalCluster, limiting_agent:
     assert status.state is JobState.FAILED and "raise mem_per_node" in str(status.message)
 
 
+def test_options_arrive(two_agents: LocalCluster) -> None:
+    Path("code/src").mkdir(parents=True)
+    Path("code/src/sent").write_text("along")
+    provider = MesosActorProvider(cpus=2, mem="512MiB", time_limit="1h", workdir="code", cwd="src")
+    provider.script_dir = "."
+    block = provider.submit("echo $(cat sent) $PARSL_CORES $PARSL_MEMORY_GB", 1)
+    two_agents.until(lambda: provider.status([block])[0].terminal, LIMIT_S)
+
+    assert provider.status([block])[0].stdout == "along 2 0.5\n"
+    assert time_limit_ms(rows("tasks", task_id=block)[0]) == 3_600_000
+
+
 def test_states_of_blocks(two_agents: LocalCluster) -> None:
     short, large = MesosActorProvider(walltime="00:00:01"), MesosActorProvider(cores_per_node=99)
     short.script_dir = large.script_dir = "."
@@ -127,7 +139,17 @@ def test_states_of_blocks(two_agents: LocalCluster) -> None:
     two_agents.until(has_left)
 
 
-@pytest.mark.parametrize("wrong", [{"walltime": "10m"}, {"walltime": "00:00:00"}, {"cores_per_node": 0.5}])
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        {"walltime": "10m"},
+        {"walltime": "00:00:00"},
+        {"cores_per_node": 0.5},
+        {"failover_timeout_s": 1},
+        {"walltime": "01:00:00", "time_limit": "1h"},
+        {"mem_per_node": 1, "mem": "1GiB"},
+    ],
+)
 def test_invalid_arguments(wrong: dict[str, Any]) -> None:
     with pytest.raises(InvalidInput, match=next(iter(wrong))):
         MesosActorProvider(**wrong)

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 import snakemake.common.tests
-from cluster_view import command_lines, live_tasks, rows
+from cluster_view import command_lines, live_tasks, rows, time_limit_ms
 
 from mesos_actor import InvalidInput
 from mesos_actor.testing import LocalCluster
@@ -179,7 +179,12 @@ rule grows:
 
 
 @pytest.mark.parametrize(
-    ("option", "text"), [("--immediate-submit", "end with Snakemake"), ("--mesos-actor-role=a b", "mesos-actor: roles")]
+    ("option", "text"),
+    [
+        ("--immediate-submit", "end with Snakemake"),
+        ("--mesos-actor-role=a b", "mesos-actor: role:"),
+        ('--mesos-actor-job-options={"time_limit_s": 1}', "is now called time_limit"),
+    ],
 )
 def test_impossible_options_are_refused(tmp_path: Path, option: str, text: str) -> None:
     assert text in said(start(tmp_path, SCATTER_GATHER, option, "--notemp"), 1)
@@ -188,14 +193,25 @@ def test_impossible_options_are_refused(tmp_path: Path, option: str, text: str) 
 def test_resources() -> None:
     resources = {"mem_mib": 5, "disk_mib": 47_684, "runtime": 2, "nvidia_gpu": 1, "mesos_actor_resources": "a=1; b=.5"}
 
-    assert request_of(3, resources) == {
+    assert request_of(3, resources, {}) == {
         "cpus": 3,
-        "mem_mb": 256,
+        "mem": 256,
         "gpus": 1,
-        "time_limit_s": 120,
-        "constraints": [],
-        "resources": {"a": 1, "b": 0.5},
+        "time_limit": 120,
+        "custom_resources": {"a": 1, "b": 0.5},
     }
     for wrong in ({"gpu": "a100"}, {"mesos_actor_resources": "a"}):
         with pytest.raises(InvalidInput, match=next(iter(wrong))):
-            request_of(1, wrong)
+            request_of(1, wrong, {})
+    with pytest.raises(InvalidInput, match="both set it"):
+        request_of(1, resources, {"time_limit": "1h"})
+
+
+def test_options_arrive(tmp_path: Path) -> None:
+    snakefile = 'rule one:\n    output: "out"\n    shell: "echo $WORD > out"\n'
+    options = '--mesos-actor-job-options={"time_limit": "1h", "env": {"WORD": "hello"}}'
+
+    text = said(start(tmp_path, snakefile, options, "--mesos-actor-failover-timeout=90"), 0)
+
+    assert (tmp_path / "out").read_text() == "hello\n"
+    assert [time_limit_ms(task) for task in tasks_in(text)] == [3_600_000]

@@ -52,11 +52,22 @@ def test_an_executor_requests_all_its_memory(line: str, mem_mb: int) -> None:
         ("--executor-memory 100m", "480m or more"),
         ("--min-executors 3 --max-executors 2", "from 3"),
         ("--files absent.csv", "no such file"),
+        ('--job-options {"time_limit_s":1}', "is now called time_limit"),
+        ('--job-options {"mem":1}', "set spark.executor.memory"),
     ],
 )
 def test_unsupported_spark_options_are_refused(options: str, cause: str) -> None:
     with pytest.raises(InvalidInput, match=cause):
         job_of(f"{options} app.py")
+
+
+def test_job_options_go_where_they_apply() -> None:
+    job = job_of('--job-options {"time_limit":"1h","priority":3,"secrets":["s3"]} app.py')
+    [driver], [executors] = job["task"], job["service"]
+
+    assert job["priority"] == 3
+    assert driver["secrets"] == executors["secrets"] == ["s3"]
+    assert driver["time_limit"] == "1h" and "time_limit" not in executors
 
 
 def test_local_files_are_sent_and_arguments_stay_as_they_are() -> None:

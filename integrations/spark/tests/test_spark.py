@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from cluster_view import command_lines, live_tasks, rows
+from cluster_view import command_lines, live_tasks, rows, time_limit_ms
 
 import mesos_actor_spark
 from mesos_actor import LocalError
@@ -130,7 +130,7 @@ def join_with_wrong_secret(executor: psutil.Process) -> str:
 def test_a_notebook(two_agents: LocalCluster, caplog: pytest.LogCaptureFixture) -> None:
     conf = QUICK | {"spark.dynamicAllocation.maxExecutors": "1", "spark.network.crypto.enabled": "true"}
     conf["spark.dynamicAllocation.shuffleTracking.timeout"] = "30s"
-    with mesos_actor_spark.session("notes", conf) as spark:
+    with mesos_actor_spark.session("notes", conf, time_limit="1h") as spark:
         assert not live_tasks()
         with pytest.raises(LocalError, match="has a SparkSession already"):
             mesos_actor_spark.session()
@@ -138,6 +138,7 @@ def test_a_notebook(two_agents: LocalCluster, caplog: pytest.LogCaptureFixture) 
         counts = spark.range(1000).selectExpr("id % 2 AS odd").groupBy("odd").count()
         assert counts.rdd.map(lambda row: (row["count"], sys.prefix)).collect() == [(500, sys.prefix)] * 2
 
+        assert time_limit_ms(live_tasks()[0]) == 3_600_000
         (executor,) = map(psutil.Process, executor_pids())
         processes = [executor, *executor.children(recursive=True)]
         used_mb = sum(process.memory_info().rss for process in processes) >> 20

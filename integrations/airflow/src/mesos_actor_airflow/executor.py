@@ -13,15 +13,9 @@ from airflow.executors.base_executor import BaseExecutor, get_execution_api_serv
 from airflow.executors.workloads import ExecuteTask
 from airflow.utils.state import TaskInstanceState
 
-from mesos_actor import (
-    CommandHandle,
-    Commands,
-    CommandState,
-    DetachedCommands,
-    InvalidInput,
-    LocalError,
-    MesosActorError,
-)
+from mesos_actor import CommandHandle, Commands, CommandState, DetachedCommands, JobOptions, LocalError, MesosActorError
+from mesos_actor.features.commands.adapters import adapter_options, refuse_loose_keys
+from mesos_actor.protocol.variables import escaped
 from mesos_actor_airflow.adoption import Adopted
 
 if TYPE_CHECKING:
@@ -31,14 +25,12 @@ if TYPE_CHECKING:
 
 SECTION = "mesos_actor"
 """The section of airflow.cfg, and the key in a task's `executor_config`."""
-DEFAULT_OPTIONS = {"cpus": 1, "mem_mb": 1024, "kill_grace_s": 30}
-DEFAULT_FAILOVER_TIMEOUT_S = 7 * 86_400
+DEFAULT_OPTIONS = JobOptions(cpus=1, mem="1GiB", kill_grace=30, failover_timeout=7 * 86_400)
 WORKLOAD_FILE = "workload.json"
 SCRIPT = f'file="$MESOS_SANDBOX/{WORKLOAD_FILE}"; chmod 600 "$file" && exec "$@" --json-path "$file"'
 """The workload has a token for the execution API, so it travels as a file."""
 WORKER_MODULE = "airflow.sdk.execution_time.execute_workload"
-RESERVED_OPTIONS = ("command", "name", "files", "retries", "on_output")
-"""Arguments of `Commands.start` that only the executor sets. Airflow does the retrying."""
+REFUSED = {"retries": "Airflow does the retrying; set the retries of the DAG's task"}
 
 
 class MesosActorExecutor(BaseExecutor):
@@ -59,13 +51,14 @@ class MesosActorExecutor(BaseExecutor):
         self._starting: dict[WorkloadKey, WorkloadState] = {}
         #: By framework id.
         self._adopted: dict[str, Adopted] = {}
-        self._options: dict[str, Any] = {}
+        self._options = JobOptions()
 
     def start(self) -> None:
         """Read the settings. Raises InvalidInput or AirflowConfigException."""
-        self._options = DEFAULT_OPTIONS | _checked(
-            self.conf.getjson(SECTION, "job_options", fallback={}), "job_options"
-        )
+        refuse_loose_keys(filter(self._setting, ("role", "failover_timeout_s")))
+        env = {name: escaped(value) for name, value in self._environment().items()}
+        given = self.conf.getjson(SECTION, "job_options", fallback={})
+        self._options = adapter_options(DEFAULT_OPTIONS | {"env": env}, given, REFUSED)
 
     def _setting(self, key: str, default: str = "") -> str:
         return self.conf.get(SECTION, key, fallback=default) or default
@@ -81,7 +74,7 @@ class MesosActorExecutor(BaseExecutor):
                 queue.pop(key, None)  # type: ignore[arg-type]  # each queue has one kind of key
             try:
                 self._jobs[key] = self._start_job(workload)
-            except (MesosActorError, TypeError) as error:  # TypeError: an unknown option
+            except MesosActorError as error:
                 self._failed(key, f"The job cannot be started: {error}")
             else:
                 self.running.add(key)
@@ -91,9 +84,8 @@ class MesosActorExecutor(BaseExecutor):
         name, own = "callback", {}
         if isinstance(workload, ExecuteTask):
             name = f"{workload.ti.dag_id}.{workload.ti.task_id}"
-            own = _checked((workload.ti.executor_config or {}).get(SECTION, {}), f"executor_config[{SECTION!r}]")
-        options = self._options | own
-        options["env"] = {**self._environment(), **self._options.get("env", {}), **own.get("env", {})}
+            own = (workload.ti.executor_config or {}).get(SECTION, {})
+        options: dict[str, Any] = dict(adapter_options({}, own, REFUSED))
         options |= {"name": name, "files": {WORKLOAD_FILE: workload.model_dump_json()}}
         command = ["/bin/sh", "-c", SCRIPT, "airflow", self._setting("python", sys.executable), "-m", WORKER_MODULE]
         if self._commands is not None:
@@ -105,9 +97,8 @@ class MesosActorExecutor(BaseExecutor):
             self._setting("masters") or None,
             name=f"airflow-{self.job_id}",
             listening="program",
-            role=self._setting("role", "*"),
-            failover_timeout_s=self.conf.getint(SECTION, "failover_timeout_s", fallback=DEFAULT_FAILOVER_TIMEOUT_S),
             key_dir=self._setting("key_dir") or None,
+            **self._options,
         )
         return self._commands.start(command, **options)
 
@@ -223,12 +214,3 @@ class MesosActorExecutor(BaseExecutor):
             self._kill(key)
         if self._commands is not None:
             self._commands.close()
-
-
-def _checked(options: object, where: str) -> dict[str, Any]:
-    """Raises InvalidInput unless `options` may be passed to `Commands.start`, which checks their values."""
-    if not isinstance(options, dict) or not isinstance(options.get("env", {}), dict):
-        raise InvalidInput(f'{where}: {options!r} is not valid; write an object such as {{"cpus": 2, "env": {{}}}}')
-    if reserved := sorted(set(options).intersection(RESERVED_OPTIONS)):
-        raise InvalidInput(f"{where}: the executor sets {reserved[0]!r} itself; leave it out")
-    return options

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import inspect
 import itertools
 import json
 import logging
@@ -13,18 +12,21 @@ import sys
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Unpack
 
 import dask.config
-from dask.utils import parse_bytes, parse_timedelta
+from dask.utils import parse_timedelta
 from distributed import Scheduler, Security, SpecCluster
 from distributed.comm.addressing import get_address_host
 from distributed.core import Status
 from distributed.exceptions import WorkerStartTimeoutError
 from distributed.utils import get_ip
 
-from mesos_actor import Commands, Unavailable
+from mesos_actor import Commands, JobOptions, Unavailable
+from mesos_actor.features.commands.adapters import adapter_options
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources.text import milli_of
+from mesos_actor.protocol.variables import escaped
 from mesos_actor.runtime.config_values import name_of
 from mesos_actor.runtime.credentials import Masters, credentials
 from mesos_actor_dask.worker_job import WorkerJob
@@ -39,20 +41,23 @@ HANDOVER_S = 30.0
 """The default time that a worker has to hand over its results when its task is killed."""
 EXIT_TIMEOUT_S = 10.0
 POLL_S = 0.05
-OWN_JOB_OPTIONS = frozenset({"command", "name", "cpus", "mem_mb", "retries"})
-"""The arguments of `Commands.start` that the cluster sets."""
+REFUSED = {
+    "retries": "a worker that ends is always replaced; leave it out",
+    "memory": 'is now called mem, as in job files; write a size such as mem="4GiB"',
+    "job_options": 'give its keys as arguments, such as time_limit="2h"',
+}
 
 
 class MesosActorCluster(SpecCluster):
     """A dask cluster that keeps `n_workers` workers running, or as many as `scale` and `adapt` ask for.
 
-    Each worker is a task with `cpus`, `memory` (bytes, or a text such as "4GiB") and `threads` threads, by default one
-    per cpu. It runs `python`, by default this interpreter's path. `job_options` go to `Commands.start`,
-    `worker_options` (JSON values) to `distributed.Worker`, and `scheduler_options` to `distributed.Scheduler`.
-    `security` is True for TLS with a temporary key, False for none, or a `Security`. `masters`, `name`, `role`,
-    `priority`, `key_dir` and `insecure` are those of `Commands`; other arguments go to `SpecCluster`.
+    Each worker is a task with `options`, which are the keys of a job file: by default `cpus=1` and `mem="2GiB"`. It has
+    `threads` threads, by default one per cpu, and runs `python`, by default this interpreter's path.
+    `worker_options` (JSON values) go to `distributed.Worker`, `scheduler_options` to `distributed.Scheduler`, and
+    `asynchronous` and `cluster_options` to `SpecCluster`. `security` is True for TLS with a temporary key, False for
+    none, or a `Security`. `masters`, `name`, `key_dir`, `insecure` and `files` are those of `Commands` and its `start`.
 
-    Raises InvalidInput, ConfigError and SecurityError, or RuntimeError if the scheduler cannot start.
+    Raises the errors of `Commands`, or RuntimeError if the scheduler cannot start.
     """
 
     scheduler: Scheduler
@@ -61,22 +66,22 @@ class MesosActorCluster(SpecCluster):
         self,
         n_workers: int = 0,
         *,
-        cpus: float = 1,
-        memory: int | str = "2GiB",
         threads: int | None = None,
         python: str = sys.executable,
-        job_options: Mapping[str, Any] | None = None,
+        files: Mapping[str, bytes | str] | None = None,
         worker_options: Mapping[str, Any] | None = None,
         scheduler_options: Mapping[str, Any] | None = None,
+        cluster_options: Mapping[str, Any] | None = None,
+        asynchronous: bool = False,
         security: bool | Security = True,
         masters: Masters = None,
         name: str = "dask",
-        role: str = "*",
-        priority: int = 0,
         key_dir: str | Path | None = None,
         insecure: bool = False,
-        **spec_cluster_options: Any,
+        **options: Unpack[JobOptions],
     ) -> None:
+        defaults = JobOptions(cpus=1, mem="2GiB", kill_grace=HANDOVER_S, env=_nanny_environment())
+        options = adapter_options(defaults, options, REFUSED)
         if isinstance(security, bool):
             security = Security.temporary() if security else Security(require_encryption=False)
         addresses, _ = credentials(masters, key_dir, insecure)
@@ -90,26 +95,23 @@ class MesosActorCluster(SpecCluster):
             "dashboard_address": "127.0.0.1:8787",  # it has no authentication
             **(scheduler_options or {}),
         }
-        memory_bytes = parse_bytes(memory)
         worker = {
-            "nthreads": max(int(cpus), 1) if threads is None else threads,
-            "memory_limit": memory_bytes,
+            "nthreads": max(milli_of("cpus", options["cpus"]) // 1_000, 1) if threads is None else threads,
+            "memory_limit": milli_of("mem", options["mem"], sized=True) * 2**20 // 1_000,
             "security": _worker_security(security),
             "dashboard_address": "127.0.0.1:0",
             "death_timeout": 60,
             **_json_values(worker_options or {}),
             "cluster": self,
             "python": python,
-            "job_options": _job_options(job_options or {}) | {"cpus": cpus, "mem_mb": math.ceil(memory_bytes / 2**20)},
+            "files": files or {},
         }
         self._numbers = itertools.count()
         self._failed_starts = 0
         self._last_failure = ""
         self._refusal: Exception | None = None
         self.new_spec = {"cls": WorkerJob, "options": worker}
-        self.commands = Commands(
-            masters, name=name, listening="both", role=role, priority=priority, key_dir=key_dir, insecure=insecure
-        )
+        self.commands = Commands(masters, name=name, listening="both", key_dir=key_dir, insecure=insecure, **options)
         try:
             super().__init__(
                 workers={self._new_worker_name(number): self.new_spec for number in range(n_workers)},
@@ -117,7 +119,8 @@ class MesosActorCluster(SpecCluster):
                 worker=self.new_spec,
                 security=security,
                 name=name,
-                **{"silence_logs": logging.WARNING} | spec_cluster_options,  # as LocalCluster
+                asynchronous=asynchronous,
+                **{"silence_logs": logging.WARNING, **(cluster_options or {})},  # as LocalCluster
             )
             if self._refusal is not None:
                 self.close()
@@ -207,16 +210,12 @@ class MesosActorCluster(SpecCluster):
             await self.commands.__aexit__(None, None, None)
 
 
-def _job_options(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Check the user's options, and add the environment that dask's nanny would set."""
-    allowed = inspect.signature(Commands.start).parameters.keys() - OWN_JOB_OPTIONS - {"self"}
-    if refused := sorted(options.keys() - allowed):
-        raise InvalidInput(f"job_options: {refused[0]!r} cannot be given; choose from {', '.join(sorted(allowed))}")
+def _nanny_environment() -> dict[str, str]:
+    """Return the variables that dask's nanny would set."""
     nanny = dask.config.get("distributed.nanny")
     # Without one seed, workers would hash the same string to different partitions. 6640 is the nanny's.
     defaults = {"PYTHONHASHSEED": 6640, **nanny["pre-spawn-environ"], **nanny["environ"]}
-    env = {name: str(value) for name, value in defaults.items() if value is not None} | dict(options.get("env", {}))
-    return {"kill_grace_s": HANDOVER_S, **options, "env": env}
+    return {name: escaped(str(value)) for name, value in defaults.items() if value is not None}
 
 
 def _json_values(options: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -24,7 +24,7 @@ STDERR_TIMEOUT_S = 5.0
 
 
 class WorkerJob(ProcessInterface):
-    """The job of the worker `name`. `arguments` go to `distributed.Worker`, and `job_options` to `Commands.start`."""
+    """The job of the worker `name`. `arguments` go to `distributed.Worker`, and `files` into its sandbox."""
 
     def __init__(
         self,
@@ -32,7 +32,7 @@ class WorkerJob(ProcessInterface):
         name: str,
         cluster: MesosActorCluster,
         python: str,
-        job_options: Mapping[str, Any],
+        files: Mapping[str, bytes | str],
         **arguments: Any,
     ) -> None:
         super().__init__()
@@ -42,21 +42,21 @@ class WorkerJob(ProcessInterface):
         """Whether the worker has ever registered with the scheduler."""
         self._owner = cluster
         self._python = python
-        self._job_options = job_options
+        self._files = files
         self._arguments = arguments | {"scheduler_ip": scheduler, "name": name}
         self._watch: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
         """Queue the job, without waiting for resources."""
         files = {
-            **self._job_options.get("files", {}),
+            **self._files,
             PROGRAM_FILE: Path(worker_main.__file__).read_bytes(),
             worker_main.ARGUMENTS_FILE: json.dumps(self._arguments),
         }
         command = ["/bin/sh", "-c", f'exec "$0" "$MESOS_SANDBOX/{PROGRAM_FILE}"', self._python]
         try:
-            self.job = self._owner.commands.start(command, **{**self._job_options, "name": self.name, "files": files})
-        except (MesosActorError, TypeError) as error:
+            self.job = self._owner.commands.start(command, name=self.name, files=files)
+        except MesosActorError as error:
             self._owner._on_refusal(error)
         else:
             self._watch = asyncio.create_task(self._report_end())

@@ -16,9 +16,11 @@ from pathlib import Path
 from typing import Any, Self
 
 from ipyparallel.cluster.launcher import EngineLauncher, NotRunning
-from traitlets import Bool, Dict, Float, Integer, List, Unicode
+from traitlets import Bool, Dict, Unicode
 
-from mesos_actor import CommandHandle, CommandResult, Commands, CommandState, DetachedCommands, Unavailable
+from mesos_actor import CommandHandle, CommandResult, Commands, CommandState, DetachedCommands, JobOptions, Unavailable
+from mesos_actor.features.commands.adapters import adapter_options, refuse_loose_keys
+from mesos_actor.protocol.variables import escaped
 
 CONNECTION_FILE = "engine.json"
 CONNECTION_VARIABLE = "IPP_CONNECTION_INFO"
@@ -36,12 +38,7 @@ class MesosActorEngineSetLauncher(EngineLauncher):
 
     masters = Unicode(help="HOST:PORT[,...]; by default as for the mesos-actor command.").tag(config=True, to_dict=True)
     key_dir = Unicode(help="The directory of the client's key.").tag(config=True, to_dict=True)
-    role = Unicode("*", help="The role that the engines' resources count for.").tag(config=True)
-    cpus = Float(1, help="CPUs for each engine.").tag(config=True)
-    mem_mb = Float(512, help="Memory in MiB for each engine.").tag(config=True)
-    gpus = Integer(0, help="GPUs for each engine.").tag(config=True)
-    constraints = List(Unicode(), help="What the agents must meet, such as rack==r1.").tag(config=True)
-    job_options = Dict(help="Further arguments of Commands.start, such as cwd or time_limit_s.").tag(config=True)
+    job_options = Dict(help="The keys of a job file (JobOptions), such as cpus, mem or time_limit.").tag(config=True)
 
     framework_id = Unicode(help="The framework that owns the engines' tasks.").tag(to_dict=True)
     is_detached = Bool(help="Whether the engines outlive the program that started them.").tag(to_dict=True)
@@ -65,13 +62,12 @@ class MesosActorEngineSetLauncher(EngineLauncher):
         """
         self.n = n
         detaches = self.is_detached = not getattr(self.parent, "shutdown_atexit", True)
-        options: dict[str, Any] = {"failover_timeout_s": DETACHED_TIMEOUT_S} if detaches else {}
-        name = f"ipyparallel-{self.cluster_id or 'default'}"
-        commands = Commands(
+        options = self._options()
+        commands = await asyncio.to_thread(  # it blocks while it pins an image or sends a workdir
+            Commands,
             self.masters or None,
-            name=name,
+            name=f"ipyparallel-{self.cluster_id or 'default'}",
             listening="program",
-            role=self.role,
             key_dir=self.key_dir or None,
             **options,
         )
@@ -82,7 +78,7 @@ class MesosActorEngineSetLauncher(EngineLauncher):
                 if detaches:
                     await asyncio.gather(*(asyncio.wrap_future(job.started) for job in self._jobs))
         except BaseException as error:
-            error.add_note(f"while starting {n} engines with {self.cpus:g} cpus each; see `mesos-actor status`")
+            error.add_note(f"while starting {n} engines with {options['cpus']} cpus each; see `mesos-actor status`")
             self.state = "after"
             await commands.__aexit__(None)
             raise
@@ -95,8 +91,17 @@ class MesosActorEngineSetLauncher(EngineLauncher):
         for job in self._jobs:
             job.done.add_done_callback(partial(self._engine_ended, asyncio.get_running_loop(), running, job))
 
+    def _options(self) -> JobOptions:
+        refuse_loose_keys(self.config.MesosActorEngineSetLauncher)
+        defaults = JobOptions(cpus=1, mem=512)
+        if "image" not in self.job_options.get("container", {}):
+            defaults["env"] = {"PATH": escaped(os.getenv("PATH", os.defpath))}
+        if self.is_detached:
+            defaults["failover_timeout"] = DETACHED_TIMEOUT_S
+        return adapter_options(defaults, self.job_options, {})
+
     def _start_engine(self, commands: Commands, index: int) -> CommandHandle:
-        environment = {"PATH": os.getenv("PATH", os.defpath), **self.get_env()}
+        environment = dict(self.get_env())
         # The connection has the controller's key, so it travels as a file.
         connection = environment.pop(CONNECTION_VARIABLE, "") or Path(self.connection_files["engine"]).read_text()
         # The profile may not exist on the agent, and `cwd` may not be the sandbox.
@@ -106,16 +111,11 @@ class MesosActorEngineSetLauncher(EngineLauncher):
         if index == 0 and json.loads(connection)["interface"].startswith("tcp://127."):
             self.log.warning("Only engines on this host reach the controller; for others, set Cluster.controller_ip")
         return commands.start(
-            ["/bin/sh", "-c", script, "ipengine", *self.args],
+            ["/bin/sh", "-c", script, "ipengine", *map(escaped, self.args)],
             name="ipengine",
-            cpus=self.cpus,
-            mem_mb=self.mem_mb,
-            gpus=self.gpus,
-            constraints=self.constraints,
-            env=environment,
+            env={name: escaped(value) for name, value in environment.items()},
             files={CONNECTION_FILE: connection},
             on_output=partial(self._keep_output, index),
-            **self.job_options,
         )
 
     def _keep_output(self, index: int, _stream: str, data: bytes) -> None:

@@ -9,18 +9,18 @@ from typing import Any
 from joblib import Parallel, ParallelBackendBase
 from joblib.parallel import AutoBatchingMixin, FallbackToBackend, SequentialBackend
 
-from mesos_actor import ClusterExecutor
+from mesos_actor import ClusterExecutor, InvalidInput
+from mesos_actor.features.jobs.specs.entrances import CALLS
+from mesos_actor.features.jobs.specs.options import check_options
+from mesos_actor.protocol.resources.text import milli_of
 from mesos_actor_joblib.batches import Batch
 from mesos_actor_joblib.capacity import cluster_capacity
 from mesos_actor_joblib.pools import Pool, Results
 
-DEFAULTS = {
-    **{name: one.default for name, one in inspect.signature(ClusterExecutor).parameters.items()},
-    "name": "joblib",
-    "mem_mb": 1024.0,
-}
-"""The backend's options. Importing scikit-learn alone takes half of `ClusterExecutor`'s default memory."""
-del DEFAULTS["max_workers"]
+DEFAULTS: dict[str, Any] = {"name": "joblib", "cpus": 1, "mem": 1024}
+"""A worker needs room for importing scikit-learn, and `n_jobs=-1` needs a size that is the same on all hosts."""
+PARAMETERS = sorted(inspect.signature(ClusterExecutor).parameters.keys() - {"max_workers", "options"})
+"""The backend's options other than the keys of a job file."""
 JOBLIB_HINTS = frozenset({"context", "max_nbytes", "mmap_mode", "prefer", "require", "temp_folder", "verbose"})
 """`Parallel` passes these to every backend. They concern local processes and the choice of a backend."""
 
@@ -28,8 +28,8 @@ JOBLIB_HINTS = frozenset({"context", "max_nbytes", "mmap_mode", "prefer", "requi
 class MesosActorBackend(AutoBatchingMixin, ParallelBackendBase):
     """Runs the calls of `joblib.Parallel` on the cluster, on at most `n_jobs` workers.
 
-    `options` are the arguments of `ClusterExecutor` except `max_workers`; others raise TypeError. BLAS and OpenMP get
-    `inner_max_num_threads` threads in each worker, by default its whole `cpus`.
+    `options` are the arguments of `ClusterExecutor`, with its `JobOptions` and without `max_workers`; others raise
+    InvalidInput. BLAS and OpenMP get `inner_max_num_threads` threads in each worker, by default its whole `cpus`.
     """
 
     default_n_jobs = -1
@@ -40,8 +40,9 @@ class MesosActorBackend(AutoBatchingMixin, ParallelBackendBase):
         self, nesting_level: int | None = None, inner_max_num_threads: int | None = None, **options: Any
     ) -> None:
         super().__init__(nesting_level=nesting_level, inner_max_num_threads=inner_max_num_threads)
-        if unknown := sorted(options.keys() - DEFAULTS.keys()):
-            raise TypeError(f"{unknown[0]}: the backend has no such option; it has n_jobs, {', '.join(DEFAULTS)}")
+        if "max_workers" in options:
+            raise InvalidInput("max_workers: the backend has no such option; give n_jobs")
+        check_options(CALLS, {key: options[key] for key in options if key not in PARAMETERS}, others=PARAMETERS)
         self._options = DEFAULTS | options
         self._capacity: int | None = None
         self._parallel: Parallel | None = None
@@ -86,7 +87,7 @@ class MesosActorBackend(AutoBatchingMixin, ParallelBackendBase):
         return copy
 
     def _take_pool(self) -> None:
-        threads = self.inner_max_num_threads or max(int(self._options["cpus"]), 1)
+        threads = self.inner_max_num_threads or max(milli_of("cpus", self._options["cpus"]) // 1_000, 1)
         self._pool = Pool.take(self._options | {"max_workers": self._n_jobs}, threads)
 
     def submit(self, func: Batch, callback: Callable[[Results], object] | None = None) -> Results:

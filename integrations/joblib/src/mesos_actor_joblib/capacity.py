@@ -9,6 +9,7 @@ from typing import Any
 from mesos_actor import Resources
 from mesos_actor.features.calls.shell.executor import WORKER_MEM_MB
 from mesos_actor.features.jobs.shell.roles import ask_role
+from mesos_actor.protocol.resources.text import milli_of
 from mesos_actor.protocol.rows.hosts import HostRow
 from mesos_actor.runtime.connection import Connection
 
@@ -16,15 +17,18 @@ QUERY_TIMEOUT_S = 30.0
 
 
 def cluster_capacity(options: Mapping[str, Any]) -> int:
-    """Ask the master for the number of workers that fit. `options` are all arguments of a `ClusterExecutor`.
+    """Ask the master for the number of workers that fit. `options` are the arguments of a `ClusterExecutor`.
 
     Raises Unavailable if no master answers.
     """
-    cluster = Connection(options["masters"], options["key_dir"], options["insecure"], QUERY_TIMEOUT_S)
+    cluster = Connection(
+        options.get("masters"), options.get("key_dir"), options.get("insecure", False), QUERY_TIMEOUT_S
+    )
     with ThreadPoolExecutor(1) as thread:  # the caller may have a running event loop, as in Jupyter
         agents = thread.submit(cluster.query, "agents").result()
-        role = thread.submit(cluster.ask, lambda client: ask_role(client, options["role"])).result()
-    share = Resources.of(cpus=options["cpus"], mem=round(options["mem_mb"] + WORKER_MEM_MB / options["slots"], 3))
+        role = thread.submit(cluster.ask, lambda client: ask_role(client, options.get("role", "*"))).result()
+    mem_mb = milli_of("mem", options["mem"], sized=True) / 1_000
+    share = Resources.of(cpus=options["cpus"], mem=round(mem_mb + WORKER_MEM_MB / options.get("slots", 1), 3))
     return capacity(agents, share, role)
 
 

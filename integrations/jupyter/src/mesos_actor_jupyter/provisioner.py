@@ -13,14 +13,20 @@ from typing import Any
 from jupyter_client.connect import KernelConnectionInfo
 from jupyter_client.manager import KernelManager
 from jupyter_client.provisioning.local_provisioner import LocalProvisioner
-from traitlets import Bool, Dict, Float, Integer, List, Unicode
+from traitlets import Bool, Dict, Float, Unicode
 
-from mesos_actor import CommandHandle, CommandLocation, CommandResult, Commands
+from mesos_actor import CommandHandle, CommandLocation, CommandResult, Commands, JobOptions
+from mesos_actor.features.commands.adapters import adapter_options, refuse_loose_keys
+from mesos_actor.protocol.variables import escaped
 from mesos_actor_jupyter import run_kernel
 from mesos_actor_jupyter.forwarder import Forwarder
 from mesos_actor_jupyter.run_kernel import CONNECTION_FILE, CONNECTION_PLACEHOLDER, PORT_NAMES
 
 SCRIPT = "run_kernel.py"
+REFUSED = {
+    "ports": "the provisioner requests the kernel's ports; leave it out",
+    "retries": "Jupyter restarts a kernel; leave it out",
+}
 
 
 class MesosActorProvisioner(LocalProvisioner):
@@ -28,16 +34,10 @@ class MesosActorProvisioner(LocalProvisioner):
 
     masters = Unicode(help="HOST:PORT[,...]; by default as for the mesos-actor command.").tag(config=True)
     key_dir = Unicode(help="The directory of the client's key; by default as for the command.").tag(config=True)
-    role = Unicode("*", help="The role that the kernel's resources count for.").tag(config=True)
-    cpus = Float(1, help="The kernel's CPUs.").tag(config=True)
-    mem_mb = Float(1024, help="The kernel's memory in MiB.").tag(config=True)
-    gpus = Integer(0, help="The kernel's GPUs.").tag(config=True)
-    constraints = List(Unicode(), help="What the agent must meet, such as rack==r1.").tag(config=True)
-    job_options = Dict(help="Further arguments of Commands.start, such as user or time_limit_s.").tag(config=True)
+    job_options = Dict(help="The keys of a job file (JobOptions), such as cpus, mem or time_limit.").tag(config=True)
     python = Unicode(help="The agents' Python, if its path differs from that of Jupyter's.").tag(config=True)
     encrypt = Bool(True, help="Use CurveZMQ if the kernel's specification declares it.").tag(config=True)
     launch_timeout_s = Float(60, help="How long a start waits for resources.").tag(config=True)
-    failover_timeout_s = Float(60, help="How long the kernel outlives Jupyter's link to the masters.").tag(config=True)
 
     _commands: Commands | None = None
     _job: CommandHandle | None = None
@@ -49,11 +49,12 @@ class MesosActorProvisioner(LocalProvisioner):
         return self._job is not None
 
     async def pre_launch(self, **kwargs: Any) -> dict[str, Any]:
-        """Write the local connection file. Raises ValueError for an unknown setting or a transport other than TCP."""
+        """Write the local connection file. Raises ValueError or InvalidInput for a wrong setting or transport."""
         manager = self._manager()
         if manager.transport != "tcp":
             raise ValueError(f"transport: {manager.transport!r} does not reach a kernel on an agent; use 'tcp'")
         settings = self.kernel_spec.metadata.get("kernel_provisioner", {}).get("config", {})
+        refuse_loose_keys([*settings, *self.config.MesosActorProvisioner])
         if unknown := sorted(set(settings) - set(known := self.trait_names(config=True))):
             raise ValueError(f"kernel_provisioner.config: {unknown[0]!r} is unknown; use one of {', '.join(known)}")
         if self.encrypt and manager.transport_encryption == "disabled":
@@ -65,17 +66,24 @@ class MesosActorProvisioner(LocalProvisioner):
 
         Raises TimeoutError after `launch_timeout_s`, CommandFailed, or the errors of `Commands`. No task is left then.
         """
+        path = {} if self.python else {"PATH": escaped(os.getenv("PATH", os.defpath))}
+        defaults = JobOptions(cpus=1, mem="1GiB", failover_timeout=60, env=path)
+        options = adapter_options(defaults, self.job_options, REFUSED)
+        directory = Path(kwargs.get("cwd") or ".").absolute()
+        if "workdir" in options or "cwd" in options:
+            directory = Path()
+
         try:
-            self._commands = Commands(
+            self._commands = await asyncio.to_thread(  # it blocks while it pins an image or sends a workdir
+                Commands,
                 self.masters or None,
                 name=f"jupyter-{self.kernel_id}",
                 listening="jobs",
-                role=self.role,
-                failover_timeout_s=self.failover_timeout_s,
                 key_dir=self.key_dir or None,
+                **options,
             )
-            job = self._start(self._commands, cmd, kwargs.get("env", {}), kwargs.get("cwd") or Path.cwd())
-            location = await self._started(job)
+            job = self._start(self._commands, cmd, kwargs.get("env", {}), directory)
+            location = await self._started(job, options)
             local: dict[str, Any] = dict(self.connection_info)
             ports = {local[name]: port for name, port in zip(PORT_NAMES, location.ports, strict=True)}
             self._forwarder = Forwarder(local["ip"], location.ip, ports)
@@ -91,38 +99,33 @@ class MesosActorProvisioner(LocalProvisioner):
         assert isinstance(self.parent, KernelManager)
         return self.parent
 
-    def _start(self, commands: Commands, cmd: list[str], env: dict[str, str], cwd: str | Path) -> CommandHandle:
+    def _start(self, commands: Commands, cmd: list[str], env: dict[str, str], directory: Path) -> CommandHandle:
         python = self.python or sys.executable
         connection_file = Path(self._manager().connection_file).resolve()
         kernel = [python if one == sys.executable else one for one in cmd]
         kernel = [one.replace(str(connection_file), CONNECTION_PLACEHOLDER) for one in kernel]
         # `env` is the server's whole environment, with its tokens. Only what was set for this kernel is sent.
         own = {name: value for name, value in env.items() if name in self.kernel_spec.env or os.getenv(name) != value}
-        path = {} if self.python else {"PATH": os.getenv("PATH", os.defpath)}
+        script = f'exec "$0" -I "$MESOS_SANDBOX/{SCRIPT}" "$@"'
         return commands.start(
-            [python, "-I", SCRIPT, os.fspath(Path(cwd).absolute()), *kernel],
+            ["/bin/sh", "-c", script, *map(escaped, [python, str(directory), *kernel])],
             name=f"kernel-{self._manager().kernel_name}",
-            cpus=self.cpus,
-            mem_mb=self.mem_mb,
-            gpus=self.gpus,
             ports=len(PORT_NAMES),
-            constraints=self.constraints,
-            env=path | own,
+            env={name: escaped(value) for name, value in own.items()},
             files={
                 SCRIPT: Path(run_kernel.__file__).read_bytes(),
                 CONNECTION_FILE: connection_file.read_bytes(),
             },
             on_output=self._log_output,
-            **self.job_options,
         )
 
-    async def _started(self, job: CommandHandle) -> CommandLocation:
+    async def _started(self, job: CommandHandle, options: JobOptions) -> CommandLocation:
         try:
             return await asyncio.wait_for(asyncio.wrap_future(job.started), self.launch_timeout_s)
         except TimeoutError:
             raise TimeoutError(
-                f"launch_timeout_s: no agent started a kernel with {self.cpus:g} cpus and {self.mem_mb:g} MiB within "
-                f"{self.launch_timeout_s:g} s; see `mesos-actor status`, ask for less, or allow more time"
+                f"launch_timeout_s: no agent started a kernel with {options['cpus']} cpus and mem {options['mem']} "
+                f"within {self.launch_timeout_s:g} s; see `mesos-actor status`, ask for less, or allow more time"
             ) from None
 
     def _log_output(self, _stream: str, data: bytes) -> None:

@@ -8,9 +8,10 @@ import re
 import shlex
 import sys
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
+from typing import Unpack
 
 from parsl.jobs.states import JobState, JobStatus
 from parsl.launchers import SingleNodeLauncher
@@ -20,6 +21,8 @@ from parsl.providers.errors import ScriptPathError
 from parsl.utils import RepresentationMixin
 
 import mesos_actor
+from mesos_actor.features.commands.adapters import adapter_options
+from mesos_actor.protocol.resources.text import milli_of
 
 STATES = {
     mesos_actor.CommandState.PENDING: JobState.PENDING,
@@ -35,21 +38,20 @@ SUFFIXES = {"stdout": "out", "stderr": "err"}
 
 
 class MesosActorProvider(ExecutionProvider, RepresentationMixin):
-    """Runs each block as one task with `cores_per_node` cpus, `mem_per_node` GiB and `gpus_per_node` GPUs.
+    """Runs each block as one task with `options`, the keys of a job file: by default 1 cpu, 1 GiB and your Unix user.
 
-    `init_blocks`, `min_blocks`, `max_blocks`, `parallelism`, `walltime` (HH:MM:SS; None: no limit), `worker_init` and
-    `launcher` are as in Parsl's own providers. `user` is the blocks' Unix user, by default this program's. The other
-    arguments are those of `mesos_actor.Commands` and its `start`. Raises InvalidInput; errors of the connection and of
-    a block's request are raised by `submit`.
+    `masters` and `key_dir` are those of `mesos_actor.Commands`, and the other arguments are as in Parsl's providers.
+    `cores_per_node`, `mem_per_node` (GiB), `gpus_per_node` and `walltime` (HH:MM:SS) stand for `cpus`, `mem`, `gpus`
+    and `time_limit`. Raises InvalidInput; errors of the connection and of a block's request are raised by `submit`.
     """
 
     def __init__(
         self,
         masters: str | None = None,
         *,
-        cores_per_node: int = 1,
-        mem_per_node: float = 1.0,
-        gpus_per_node: int = 0,
+        cores_per_node: int | None = None,
+        mem_per_node: float | None = None,
+        gpus_per_node: int | None = None,
         init_blocks: int = 1,
         min_blocks: int = 0,
         max_blocks: int = 1,
@@ -57,21 +59,29 @@ class MesosActorProvider(ExecutionProvider, RepresentationMixin):
         walltime: str | None = None,
         worker_init: str = "",
         launcher: Launcher | None = None,
-        custom_resources: Mapping[str, float] | None = None,
-        constraints: Sequence[str] = (),
-        user: str | None = None,
-        role: str = "*",
-        priority: int = 0,
-        failover_timeout_s: float = 60.0,
         key_dir: str | Path | None = None,
+        **options: Unpack[mesos_actor.JobOptions],
     ) -> None:
-        if not isinstance(cores_per_node, int) or cores_per_node < 1:
+        if cores_per_node is not None and (not isinstance(cores_per_node, int) or cores_per_node < 1):
             raise mesos_actor.InvalidInput(f"cores_per_node: {cores_per_node!r} is no whole number from 1 on; give one")
-        self._time_limit_s = _seconds(walltime)
+
+        given = dict(options)
+        for name, key, value in (
+            ("cores_per_node", "cpus", cores_per_node),
+            ("mem_per_node", "mem", None if mem_per_node is None else round(mem_per_node * 1024, 3)),
+            ("gpus_per_node", "gpus", gpus_per_node),
+            ("walltime", "time_limit", None if walltime is None else _seconds(walltime)),
+        ):
+            if value is not None and key in given:
+                raise mesos_actor.InvalidInput(f"{name}: means the same as {key}; give only one of them")
+            given.setdefault(key, value)
+        defaults = mesos_actor.JobOptions(cpus=1, mem="1GiB", user=getpass.getuser(), failover_timeout=60)
+        self.options = adapter_options(defaults, given, {"retries": "Parsl replaces blocks; see Config(retries=N)"})
+
         # RepresentationMixin prints the attribute of each argument's name.
         self.masters = masters
-        self.cores_per_node = cores_per_node
-        self.mem_per_node = mem_per_node
+        self.cores_per_node = max(milli_of("cpus", self.options["cpus"]) // 1_000, 1)
+        self.mem_per_node = milli_of("mem", self.options["mem"], sized=True) / 1_000 / 1024
         self.gpus_per_node = gpus_per_node
         self.init_blocks = init_blocks
         self.min_blocks = min_blocks
@@ -80,19 +90,12 @@ class MesosActorProvider(ExecutionProvider, RepresentationMixin):
         self.walltime = walltime
         self.worker_init = worker_init
         self.launcher = launcher or SingleNodeLauncher(debug=False)
-        self.custom_resources = custom_resources
-        self.constraints = constraints
-        self.user = user
-        self.role = role
-        self.priority = priority
-        self.failover_timeout_s = failover_timeout_s
         self.key_dir = key_dir
         self.nodes_per_block = 1
         #: Set by Parsl: the directory for the blocks' output.
         self.script_dir = None
         #: Job id -> the job, and the path of its output files without their suffix.
         self.resources: dict[object, tuple[mesos_actor.CommandHandle, Path]] = {}
-        self._mem_mb = mem_per_node * 1024
         self._commands: mesos_actor.Commands | None = None
         self._lock = threading.RLock()
 
@@ -106,25 +109,20 @@ class MesosActorProvider(ExecutionProvider, RepresentationMixin):
         return 1
 
     def submit(self, command: str, tasks_per_node: int, job_name: str = "parsl.auto") -> str:
-        """Queue a block and return its job id. Raises InvalidInput, ConfigError, SecurityError, ScriptPathError."""
+        """Queue a block and return its job id. Raises ScriptPathError, and the errors of `Commands`."""
         if self.script_dir is None:
             raise ScriptPathError("script_dir", "it is not set; Parsl sets it in parsl.load()")
         files = {"block.sh": os.fsencode(self._script(command, tasks_per_node, self.script_dir))}
         with self._lock:
             stem = Path(self.script_dir).absolute() / f"{job_name.replace('/', '-')}.{len(self.resources)}"
             if self._commands is None or self._commands.closed:
-                self._commands = self._connect()
+                self._commands = mesos_actor.Commands(
+                    self.masters, name="parsl", listening="program", key_dir=self.key_dir, **self.options
+                )
             try:
                 job = self._commands.start(
-                    ["bash", "block.sh"],
+                    'exec bash "$MESOS_SANDBOX/block.sh"',
                     name=job_name,
-                    cpus=self.cores_per_node or 1,
-                    mem_mb=self._mem_mb,
-                    gpus=self.gpus_per_node,
-                    resources=self.custom_resources,
-                    constraints=self.constraints,
-                    user=getpass.getuser() if self.user is None else self.user,
-                    time_limit_s=self._time_limit_s,
                     files=files,
                     on_output=partial(_append, stem),
                 )
@@ -139,23 +137,12 @@ class MesosActorProvider(ExecutionProvider, RepresentationMixin):
         lines = [
             f'export PATH={shlex.quote(str(Path(sys.executable).parent))}:"$PATH"',
             f"export PARSL_CORES={self.cores_per_node} PARSL_MEMORY_GB={self.mem_per_node}",
-            # Relative paths in apps mean the same as with Parsl's batch system providers, if the directory is shared.
-            f"cd {shlex.quote(str(Path.cwd()))} 2>/dev/null || echo 'No shared directory: running in the sandbox' >&2",
-            self.worker_init,
-            self.launcher(command, tasks_per_node, 1, script_dir),
         ]
-        return "\n".join(lines)
-
-    def _connect(self) -> mesos_actor.Commands:
-        return mesos_actor.Commands(
-            self.masters,
-            name="parsl",
-            listening="program",
-            role=self.role,
-            priority=self.priority,
-            failover_timeout_s=self.failover_timeout_s,
-            key_dir=self.key_dir,
-        )
+        if "workdir" not in self.options and "cwd" not in self.options:
+            # Relative paths in apps mean the same as with Parsl's batch system providers, if the directory is shared.
+            directory = shlex.quote(str(Path.cwd()))
+            lines.append(f"cd {directory} 2>/dev/null || echo 'No shared directory: running in the sandbox' >&2")
+        return "\n".join([*lines, self.worker_init, self.launcher(command, tasks_per_node, 1, script_dir)])
 
     def _leave_if_idle(self) -> None:
         """Parsl never closes a provider, so the framework ends with its last block."""
@@ -176,9 +163,7 @@ class MesosActorProvider(ExecutionProvider, RepresentationMixin):
         return [job_id in self.resources for job_id in job_ids]
 
 
-def _seconds(walltime: str | None) -> int:
-    if walltime is None:
-        return 0
+def _seconds(walltime: str) -> int:
     match = re.fullmatch(r"(\d+):(\d\d):(\d\d)", walltime)
     seconds = int(match[1]) * 3600 + int(match[2]) * 60 + int(match[3]) if match else 0
     if not seconds:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import getpass
 import os
 import shlex
 import threading
@@ -18,7 +17,7 @@ from snakemake_interface_executor_plugins.settings import SharedFSUsage
 
 # Every job's Snakemake imports this module too, so the names of mesos_actor are loaded only when they are used.
 import mesos_actor
-from snakemake_executor_plugin_mesos_actor.resources import request_of
+from snakemake_executor_plugin_mesos_actor.resources import options_of, request_of
 
 COMMAND = 'script=$MESOS_SANDBOX/jobscript && . "$MESOS_SANDBOX/environment" && chmod u+x "$script" && exec "$script"'
 SOFTWARE_VARIABLES = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "HOME", "XDG_CACHE_HOME", "VIRTUAL_ENV")
@@ -38,6 +37,7 @@ class Executor(RemoteExecutor):
         if workflow.remote_execution_settings.immediate_submit:
             raise WorkflowError("--immediate-submit: the jobs of mesos-actor end with Snakemake; leave the option out")
         self._settings = workflow.executor_settings
+        self._directory = workflow.workdir_init if workflow.storage_settings.assume_common_workdir else None
         self._commands = self._connect()
         #: Set when a job has ended. It must exist before the base class starts its thread.
         self._changed = threading.Event()
@@ -45,13 +45,12 @@ class Executor(RemoteExecutor):
 
     def _connect(self) -> mesos_actor.Commands:
         try:
+            self._options = options_of(self._settings, self._directory)
             return mesos_actor.Commands(
                 self._settings.masters,
                 name=f"snakemake-{Path.cwd().name}",
-                role=self._settings.role,
-                priority=self._settings.priority,
-                failover_timeout_s=self._settings.failover_timeout,
                 key_dir=self._settings.key_dir,
+                **self._options,
             )
         except mesos_actor.MesosActorError as error:
             raise WorkflowError(f"mesos-actor: {error}") from error
@@ -67,9 +66,7 @@ class Executor(RemoteExecutor):
                 COMMAND,
                 name=script.name.removesuffix(".sh"),
                 files={"jobscript": script.read_bytes(), "environment": self._environment()},
-                cwd=self.workflow.workdir_init if self.workflow.storage_settings.assume_common_workdir else "",
-                user=getpass.getuser() if self._settings.user is None else self._settings.user,
-                **request_of(job.threads, job.resources),
+                **request_of(job.threads, job.resources, self._options),
             )
         except mesos_actor.MesosActorError as error:
             self._report_error(SubmittedJobInfo(job), f"The job cannot be submitted: {error}.")
@@ -83,7 +80,7 @@ class Executor(RemoteExecutor):
         variables = {}
         if SharedFSUsage.SOFTWARE_DEPLOYMENT in self.workflow.storage_settings.shared_fs_usage:
             names = [name for name in os.environ if name in SOFTWARE_VARIABLES or name.startswith(SOFTWARE_PREFIXES)]
-            variables = {name: os.environ[name] for name in names}
+            variables = {name: os.environ[name] for name in names if name not in self._options.get("env", {})}
         assignments = (f"{name}={value}" for name, value in (variables | self.envvars()).items())
         return os.fsencode("".join(f"export {shlex.quote(assignment)}\n" for assignment in assignments))
 

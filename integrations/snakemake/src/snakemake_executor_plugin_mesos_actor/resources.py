@@ -1,11 +1,14 @@
-"""Translates a Snakemake job's threads and resources into arguments of `Commands.start`."""
+"""Translates the plugin's settings, and a Snakemake job's threads and resources, into the keys of a job file."""
 
 from __future__ import annotations
 
+import getpass
+import json
 from collections.abc import Mapping
 from typing import Any
 
 import mesos_actor
+from snakemake_executor_plugin_mesos_actor.settings import ExecutorSettings
 
 DEFAULT_MEM_MB = 1000
 """Snakemake's own default, for a job whose memory is unset."""
@@ -14,22 +17,51 @@ MIN_MEM_MB = 256
 GPUS = ("gpu", "gpus", "nvidia_gpu")
 """The names that Snakemake's documentation and other plugins use."""
 CONSTRAINTS, CUSTOM = "mesos_actor_constraints", "mesos_actor_resources"
+REFUSED = {
+    "cpus": "each rule has its own; set threads",
+    "mem": "each rule has its own; set the resource mem, or --default-resources",
+    "retries": "Snakemake does the retrying; give --retries",
+}
 
 
-def request_of(threads: int, resources: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the keyword arguments for one job. Raises InvalidInput.
+def options_of(settings: ExecutorSettings, shared_directory: str | None) -> mesos_actor.JobOptions:
+    """Return the options of all jobs. Raises InvalidInput."""
+    from mesos_actor.features.commands.adapters import adapter_options  # slow, and each job imports this module
+
+    try:
+        given = json.loads(settings.job_options)
+    except ValueError as error:
+        raise mesos_actor.InvalidInput(f"--mesos-actor-job-options: {error}; write a JSON object") from None
+
+    defaults = mesos_actor.JobOptions(user=getpass.getuser(), failover_timeout=60)
+    refused = dict(REFUSED)
+    for key in ("role", "priority", "user", "failover_timeout"):
+        if (value := getattr(settings, key)) is not None:
+            defaults[key] = value
+            refused[key] = f"--mesos-actor-{key.replace('_', '-')} is given too; give only one of them"
+    if shared_directory is not None:
+        defaults["cwd"] = shared_directory
+        refused |= dict.fromkeys(("cwd", "workdir"), "jobs run in Snakemake's shared directory; see --shared-fs-usage")
+    return adapter_options(defaults, given, refused)
+
+
+def request_of(threads: int, resources: Mapping[str, Any], options: mesos_actor.JobOptions) -> dict[str, Any]:
+    """Return the keys that one job has besides the `options` of all. Raises InvalidInput.
 
     `disk` is not requested: a job writes to the shared directory, not to its sandbox, and Snakemake gives every rule
     without input a default of 50 GB.
     """
-    return {
-        "cpus": threads,
-        "mem_mb": max(_number(resources, "mem_mib") or DEFAULT_MEM_MB, MIN_MEM_MB),  # our MB is a MiB
+    request = {
+        "mem": max(_number(resources, "mem_mib") or DEFAULT_MEM_MB, MIN_MEM_MB),  # our MB is a MiB
         "gpus": max(_number(resources, name) for name in GPUS),
-        "time_limit_s": 60 * _number(resources, "runtime"),
+        "time_limit": 60 * _number(resources, "runtime"),
         "constraints": _items(resources, CONSTRAINTS),
-        "resources": dict(map(_amount, _items(resources, CUSTOM))),
+        "custom_resources": dict(map(_amount, _items(resources, CUSTOM))),
     }
+    request = {key: value for key, value in request.items() if value}
+    if twice := request.keys() & options.keys():
+        raise mesos_actor.InvalidInput(f"{min(twice)}: the rule's resources and the job options both set it; keep one")
+    return {"cpus": threads, **request}
 
 
 def _number(resources: Mapping[str, Any], name: str) -> float:

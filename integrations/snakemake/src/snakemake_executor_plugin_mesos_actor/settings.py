@@ -14,9 +14,10 @@ class ExecutorSettings(ExecutorSettingsBase):
     key_dir: str | None = field(
         default=None, metadata={"help": "The directory of the keys. Default: as for mesos-actor.", "type": str}
     )
-    role: str = field(default="*", metadata={"help": "The role in which the jobs get resources."})
-    priority: int = field(default=0, metadata={"help": "The workflow's priority in its team, from -1000 to 1000."})
+    role: str | None = field(default=None, metadata={"help": "The role in which the jobs get resources.", "type": str})
+    priority: int | None = field(default=None, metadata={"help": "The workflow's priority in its team.", "type": int})
     user: str | None = field(default=None, metadata={"help": "The Unix user of the jobs. Default: you.", "type": str})
-    failover_timeout: int = field(
-        default=60, metadata={"help": "Seconds after which the jobs are killed if Snakemake is dead or cut off."}
+    failover_timeout: str | None = field(
+        default=None, metadata={"help": "How long jobs outlive a dead or cut-off Snakemake. Default: 60s.", "type": str}
     )
+    job_options: str = field(default="{}", metadata={"help": "Keys of a job file for all jobs, as a JSON object."})

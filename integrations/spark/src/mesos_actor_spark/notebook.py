@@ -13,14 +13,15 @@ import time
 import warnings
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Unpack
 
-from mesos_actor import CommandHandle, Commands, CommandState, LocalError, MesosActorError
+from mesos_actor import CommandHandle, Commands, CommandState, JobOptions, LocalError, MesosActorError
+from mesos_actor.features.commands.adapters import adapter_options
 from mesos_actor.protocol.ids import host_of
 from mesos_actor.runtime.credentials import Masters, credentials
 
 from . import on_host
-from .settings import KILL_GRACE_S, STOP_SIGNAL, TASK_ENV, Settings
+from .settings import KILL_GRACE_S, REFUSED, STOP_SIGNAL, TASK_ENV, Settings
 
 if TYPE_CHECKING:
     from pyspark import SparkContext
@@ -28,6 +29,10 @@ if TYPE_CHECKING:
 
 POLL_S = 1.0
 MAX_BACKOFF_S = 60.0
+REFUSED_IN_SESSION = REFUSED | {
+    "requirements": "is now called packages, as in job files",
+    "retries": "an executor that ends is replaced while Spark needs it; leave it out",
+}
 logger = logging.getLogger("mesos_actor.spark")
 
 
@@ -35,11 +40,9 @@ def session(
     name: str = "spark",
     conf: Mapping[str, str | int | float | bool] | None = None,
     *,
-    role: str = "*",
-    constraints: Sequence[str] = (),
-    requirements: Sequence[str] = (),
     masters: Masters = None,
     key_dir: str | Path | None = None,
+    **options: Unpack[JobOptions],
 ) -> SparkSession:
     """Start a SparkSession whose executors follow its demand, until its `stop()` or the end of this program.
 
@@ -50,22 +53,22 @@ def session(
     Args:
         name: The application's name, in Spark and in `mesos-actor jobs`.
         conf: Spark's properties.
-        role: The role whose share and quota the executors use.
-        constraints: What an executor's host must meet, such as `rack==r1`.
-        requirements: Python packages that the hosts install, together with your version of pyspark.
         masters: As for `Commands`.
         key_dir: As for `Commands`.
+        options: The keys of a job file, for the executors. Your version of pyspark is added to any `packages`.
 
     Returns:
         The session. It has no executor until it has work.
 
     Raises:
-        InvalidInput: A property cannot work here.
+        InvalidInput: A property or an option cannot work here.
         LocalError: This host has no Java, this process has a session already, or the cluster has refused it.
         ConfigError: No cluster is known.
     """
     import pyspark  # slow, and the command does without it
 
+    defaults = JobOptions(preemptible=True, parent=os.environ.get("MESOS_FRAMEWORK_ID", ""), kill_grace=KILL_GRACE_S)
+    options = adapter_options(defaults, options, REFUSED_IN_SESSION)
     if error := on_host.java_error(socket.gethostname()):
         raise LocalError(error)
     if _active_context() is not None:
@@ -76,13 +79,11 @@ def session(
     addresses, _ = credentials(masters, key_dir, insecure=False)
     given = {"spark.app.name": name, "spark.driver.host": _own_ip_towards(host_of(addresses[0]))}
     given |= {key: str(value) for key, value in (conf or {}).items()}
-    settings = Settings(given, requirements, uses_python=True)
+    settings = Settings(given, list(map(str, options.get("packages", ()))), uses_python=True)
+    options["packages"] = settings.packages
 
     secret = secrets.token_hex(32)
-    parent = os.environ.get("MESOS_FRAMEWORK_ID", "")
-    commands = Commands(
-        masters, name=name, role=role, preemptible=True, parent=parent, listening="both", key_dir=key_dir
-    )
+    commands = Commands(masters, name=name, listening="both", key_dir=key_dir, **options)
     try:
         commands.framework_id.result()
         spark = _start_driver(settings, secret)
@@ -90,7 +91,7 @@ def session(
         commands.close()
         raise
 
-    pool = _ExecutorPool(spark.sparkContext, commands, settings, constraints, secret)
+    pool = _ExecutorPool(spark.sparkContext, commands, settings, options.get("constraints", ()), secret)
     threading.Thread(target=pool.follow_demand, name="spark executors", daemon=True).start()
     return spark
 
@@ -176,14 +177,13 @@ class _ExecutorPool:
             [settings.python, "on_host.py", "executor", self._driver_address, self._ui_port, str(next(self._ids))],
             name="executor",
             cpus=settings.executor_cores,
-            mem_mb=settings.executor_mb,
+            mem=settings.executor_mb,
             ports=1,
             env=TASK_ENV,
             files=self._files,
-            packages=settings.packages,
+            cwd=".",  # the sandbox, also in an image
             constraints=[*self._constraints, *(f"hostname!={host}" for host in sorted(self._unfit_hosts))],
             stop_signal=STOP_SIGNAL,
-            kill_grace_s=KILL_GRACE_S,
         )
 
     def _collect_ended(self) -> None:

@@ -18,6 +18,11 @@ STOP_SIGNAL = "PWR"
 """An executor then finishes its tasks, hands over its blocks, and exits."""
 KILL_GRACE_S = 120
 TASK_ENV = {HOST_VARIABLE: "{{ host.name }}"}
+REFUSED = {
+    "cpus": "Spark must know it; set spark.executor.cores or spark.driver.cores",
+    "mem": "Spark must know it; set spark.executor.memory or spark.driver.memory",
+    **dict.fromkeys(("cwd", "ports", "stop_signal"), "the adapter sets it; leave it out"),
+}
 MIN_HEAP_MB = 480
 """Spark wants 450 MiB, and Java keeps a part of the heap for itself."""
 MIN_OVERHEAD_MB = 384

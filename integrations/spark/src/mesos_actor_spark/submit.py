@@ -16,13 +16,16 @@ from pathlib import Path
 from typing import Any
 
 from mesos_actor import InvalidInput, MesosActorError, Unavailable
+from mesos_actor.features.commands.adapters import adapter_options
+from mesos_actor.features.jobs.specs.entrances import BATCH, SERVICE
+from mesos_actor.features.jobs.specs.options import JOB_KEYS, with_options
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.ids import plain_name
 from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES
 from mesos_actor.runtime.connection import Connection
 
 from . import on_host
-from .settings import KILL_GRACE_S, STOP_SIGNAL, TASK_ENV, Settings
+from .settings import KILL_GRACE_S, REFUSED, STOP_SIGNAL, TASK_ENV, Settings
 
 PROGRAM = "mesos-actor-spark-submit"
 MESOS_ACTOR = (sys.executable, "-m", "mesos_actor")
@@ -48,6 +51,12 @@ PROPERTY_OPTIONS = {
     "--exclude-packages": "spark.jars.excludes",
     "--repositories": "spark.jars.repositories",
 }
+REFUSED_IN_SUBMIT = REFUSED | {
+    "role": "give --role",
+    "constraints": "give --constraint or --driver-constraint",
+    "packages": "give --requirement",
+    **dict.fromkeys(("instances", "array", "each", "service", "readiness_check"), "the adapter sets it; leave it out"),
+}
 FILE_LISTS = ("spark.submit.pyFiles", "spark.files", "spark.archives", "spark.jars")
 DRIVER_ADDRESS = re.compile(r"spark\.(ui\.port|driver\.(host|bindAddress|port|blockManager\.port))")
 
@@ -63,6 +72,7 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument("arguments", nargs=argparse.REMAINDER, help="the application's own")
     parser.add_argument("--detach", action="store_true", help="print the job's number, and return")
     parser.add_argument("--role", default="*", help="the role whose share it uses")
+    parser.add_argument("--job-options", type=json.loads, default={}, metavar="JSON", help="keys of a job file")
     parser.add_argument("--class", dest="main_class", metavar="CLASS", help="a jar's main class")
     parser.add_argument("--properties-file", type=Path, metavar="FILE", help="Spark's properties, one a line")
 
@@ -197,11 +207,16 @@ def make_job(options: argparse.Namespace, directory: Path) -> dict[str, Any]:
     """Return the job file's keys, which name files that are written to `directory`. Raises InvalidInput, OSError."""
     application = Path(options.application)
     settings = Settings(_given_properties(options), options.requirement, uses_python=application.suffix == ".py")
+    keys = adapter_options({"role": options.role, "cwd": "."}, options.job_options, REFUSED_IN_SUBMIT, BATCH)
+    of_driver = {key: value for key, value in keys.items() if key not in JOB_KEYS}
+    # The executors end with the driver, so they need no key such as time_limit.
+    only_of_batches = " ".join(SERVICE.refusals).split()
+    of_executors = {key: value for key, value in of_driver.items() if key not in only_of_batches}
     return {
         "name": plain_name(settings.properties.get("spark.app.name", application.stem), "spark"),
-        "role": options.role,
-        "task": [_driver_table(options, settings, directory / "driver")],
-        "service": [_executors_table(options, settings, directory / "executors")],
+        **{key: value for key, value in keys.items() if key in JOB_KEYS},
+        "task": [with_options(_driver_table(options, settings, directory / "driver"), of_driver)],
+        "service": [with_options(_executors_table(options, settings, directory / "executors"), of_executors)],
     }
 
 

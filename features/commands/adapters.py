@@ -1,0 +1,35 @@
+"""How the adapters in integrations/ take the keys of a job file. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import cast
+
+from ...protocol.errors import InvalidInput
+from ..jobs.specs.entrances import COMMANDS, Entrance
+from ..jobs.specs.options import RENAMED, JobOptions, as_parsed, check_options, with_options
+
+
+def adapter_options(
+    defaults: JobOptions, given: object, refused: Mapping[str, str], entrance: Entrance = COMMANDS
+) -> JobOptions:
+    """Return the options that a user has `given`, over an adapter's `defaults`. Admission checks the values later.
+
+    Raises InvalidInput for a wrong key. `refused` has the adapter's own wrong keys, each with the reason.
+    """
+    if not isinstance(given, Mapping):
+        raise InvalidInput(f'the options {given!r} are no table; write one such as {{"time_limit": "2h"}}')
+    for key in given:
+        if key in refused:
+            raise InvalidInput(f"{key}: {refused[key]}")
+
+    check_options(entrance, given)
+    return cast(JobOptions, with_options(defaults, as_parsed(given)))
+
+
+def refuse_loose_keys(settings: Iterable[str]) -> None:
+    """Raise InvalidInput for a job's key among the names of a tool's settings, where the tool would ignore it."""
+    for name in settings:
+        key = RENAMED.get(name, name)
+        if key in JobOptions.__optional_keys__:
+            raise InvalidInput(f"{name}: is no setting of its own; give {key!r} in job_options")

@@ -81,6 +81,16 @@ class Port(Protocol):
         """Release all resources, within a short time. `outlet` must not be used afterwards."""
 
 
+class BasePort:
+    """The `start` and `close` of a port that has nothing to open or to release."""
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def close(self) -> None:
+        """Do nothing."""
+
+
 @runtime_checkable
 class Batching(Protocol):
     """A port with work that is cheaper in batches."""

@@ -10,7 +10,7 @@ from ..protocol.known_masters import KnownMasters
 from ..protocol.messages.base import Message
 from ..protocol.messages.raft import MasterList, WatchMasters
 from ..protocol.messages.scheduler import Refused
-from ..protocol.ports import Outlet, TimerHandle
+from ..protocol.ports import BasePort, Outlet, TimerHandle
 from ..protocol.senders import Sender, may_send
 
 MAILBOX = "masters"
@@ -20,15 +20,12 @@ MAX_WATCHERS = 200_000
 LOOK_US = 1_000_000
 
 
-class ListPublisher:
+class ListPublisher(BasePort):
     """A master's port. It tells each peer that has asked of every change, until their link ends."""
 
     def __init__(self) -> None:
         self._list = MasterList()
         self._watchers: dict[Node, None] = {}
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def publish(self, masters: MasterList) -> None:
         """Send a new list to all who watch."""
@@ -44,9 +41,6 @@ class ListPublisher:
 
     def on_link_lost(self, node: Node) -> None:
         self._watchers.pop(node, None)
-
-    def close(self) -> None:
-        """It holds nothing."""
 
 
 class ListFollower:

@@ -8,7 +8,7 @@ from ...protocol.errors import SecurityError
 from ...protocol.ids import Address, Principal
 from ...protocol.messages.agents import UpdateKeys
 from ...protocol.messages.base import Message
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort
 from ...protocol.senders import Sender, may_send
 from ...transport.invitations import has_joined, store_published
 from ...transport.zmq import ZmqTransport
@@ -16,15 +16,12 @@ from ...transport.zmq import ZmqTransport
 ACCEPTS: Mapping[type[Message], Sender] = {UpdateKeys: Sender.PORT}
 
 
-class KeysPort:
+class KeysPort(BasePort):
     """`transport` may be called once the runtime has started, and has keys."""
 
     def __init__(self, transport: Callable[[], ZmqTransport], has_master: bool = False) -> None:
         self._has_master = has_master
         self._transport = transport
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not (may_send(ACCEPTS, principal, message) and isinstance(message, UpdateKeys)):
@@ -41,6 +38,3 @@ class KeysPort:
                 store_published(keys.directory, message.published)
             except SecurityError as error:
                 self._outlet.log("keys_not_stored", "error", text=f"{error}; mend that, and restart the agent")
-
-    def close(self) -> None:
-        """Nothing is open."""

@@ -16,7 +16,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.reload import ApplySettings, KeysChanged, ReloadSettings
 from ...protocol.messages.scheduler import OperationResult
 from ...protocol.ownership import LOCAL
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort
 from ...protocol.senders import Sender, may_send
 from ...runtime.config_values import without_password
 from .start_config import StartConfig
@@ -102,7 +102,7 @@ def shown_value(value: Any) -> str:
     return "" if value is None else without_password(str(value))
 
 
-class SettingsPort:
+class SettingsPort(BasePort):
     """Holds the running settings in `config`. `load` reads them again and raises ConfigError. `on_change` gets the
     running settings after a reload has changed some."""
 
@@ -113,9 +113,6 @@ class SettingsPort:
         self._role = role
         self._load = load
         self._on_change = on_change
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not isinstance(message, ReloadSettings):
@@ -175,6 +172,3 @@ class SettingsPort:
                 self._outlet.send(local(actor), ApplySettings(pairs))
         if values:
             self._on_change(self.config)
-
-    def close(self) -> None:
-        """Nothing is open."""

@@ -40,7 +40,7 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.messages.hosts import StopHost
 from ...protocol.messages.records import AgentIdentityRecord, ExecutorRecord, TaskRecord
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort, Outlet
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime
 from ...runtime.standard_streams import say
@@ -194,7 +194,7 @@ def _save_identity(store: SqliteStore, identity: AgentIdentityRecord) -> None:
         say(f"mesos-actor: the tasks will count as lost with this host, because the stop cannot be recorded: {error}")
 
 
-class _Agent:
+class _Agent(BasePort):
     """The mailbox that takes the agent's place for a containerizer."""
 
     def start(self, outlet: Outlet) -> None:
@@ -211,9 +211,6 @@ class _Agent:
         while not isinstance(answer := await self._answers.get(), kind):
             pass
         return answer
-
-    def close(self) -> None:
-        pass
 
 
 async def _end_containers(kind: str, directory: Path, known: Mapping[ContainerId, tuple[str, int]]) -> list[str]:

@@ -15,7 +15,7 @@ from ...protocol.errors import Unavailable
 from ...protocol.ids import Address, ContainerId, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import LISTENERS, ProbeResult, SampleTask, StartCheck, StopChecks
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort
 from ...protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartCheck, StopChecks), Sender.PORT)
@@ -53,7 +53,7 @@ class Prober(Protocol):
         """Release the resources that the probes share."""
 
 
-class ChecksPort:
+class ChecksPort(BasePort):
     """`make_prober` is called once for each check."""
 
     def __init__(self, make_prober: Callable[[StartCheck], Prober]) -> None:
@@ -61,9 +61,6 @@ class ChecksPort:
         #: Container -> purpose -> a generator that yields the milliseconds until its next step.
         self.checks: dict[ContainerId, dict[str, Generator[int, None, None]]] = {}
         self._batches: dict[int, list[Generator[int, None, None]]] = {}
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):

@@ -33,7 +33,7 @@ from ...protocol.messages.exec_sessions import (
     WriteExec,
 )
 from ...protocol.messages.values import Command
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort
 from ...protocol.senders import Sender, may_send
 from ..confinement.wait_loops import INPUT, TERMINAL
 from ..launcher.stopping import programs
@@ -125,7 +125,7 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
 )
 
 
-class ExecPort:
+class ExecPort(BasePort):
     """`has_cgroups`: every container has a cgroup, so a session that cannot enter it is refused.
     `wrap_session` may change the command of a session of ssh or `exec`."""
 
@@ -141,9 +141,6 @@ class ExecPort:
         self._work_dir = work_dir.absolute()
         self._has_cgroups = has_cgroups
         self._sessions: dict[str, Streams] = {}
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):

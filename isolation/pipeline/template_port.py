@@ -15,7 +15,7 @@ from ...protocol.ids import Address, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.bounds import MAX_CARRIED_BYTES
 from ...protocol.messages.containers import LaunchContainer, RenderTemplates, TemplatesRendered
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort
 from ...protocol.senders import Sender, may_send
 from ..portable_calls import memfd_create
 from .command import owner_of
@@ -78,15 +78,12 @@ def _replace_files(sandbox: str, launch: LaunchContainer, texts: tuple[str, ...]
                 os.rename(".template.new", name, src_dir_fd=folder, dst_dir_fd=folder)
 
 
-class TemplatesPort:
+class TemplatesPort(BasePort):
     """Answers RenderTemplates. The agent has at most one open for each task, and each tenant has its own threads."""
 
     def __init__(self, work_dir: Path) -> None:
         self._work_dir = work_dir.absolute()
         self._threads = Threads(2, "templates")
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, RenderTemplates) and may_send(ACCEPTS, principal, message):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from ...protocol.ids import Address, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.operations import EndTransfer, RunTransfer, TransferReport
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort
 from ...protocol.senders import Sender, may_send
 from ...transport.routing.routes import Routes, split
 from ..pipeline.volumes import directory_of
@@ -26,7 +26,7 @@ HUNG_S = 600
 MAX_ERROR_CHARS = 500
 
 
-class TransfersPort:
+class TransfersPort(BasePort):
     """`routes()` and `low_bytes()` are the agent's, as in `Surroundings`."""
 
     def __init__(self, work_dir: Path, routes: Callable[[], Routes], low_bytes: Callable[[], int]) -> None:
@@ -34,9 +34,6 @@ class TransfersPort:
         self._routes = routes
         self._low_bytes = low_bytes
         self._sides: dict[str, Side] = {}
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def close(self) -> None:
         """Let all threads end."""

@@ -13,7 +13,7 @@ from ...protocol.ids import Address, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import CallProvider, Pool, ProviderAnswer
 from ...protocol.ownership import LOCAL
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort
 from ..world.world import World
 from .agents import SimAgent
 
@@ -125,14 +125,11 @@ class SimCloud:
             self._schedule.after(round(self.weather.boot_s * SECOND_US), boot)
 
 
-class FakeProviders:
+class FakeProviders(BasePort):
     """A master's port `providers`."""
 
     def __init__(self, cloud: SimCloud) -> None:
         self._cloud = cloud
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         def reply(answer: ProviderAnswer) -> None:

@@ -23,7 +23,7 @@ from ...protocol.ids import Address, Principal, Term, address, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
 from ...protocol.ownership import LOCAL
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort, Outlet
 from ...raft.backup import Backup, digest
 from ...raft.log import Identity, read_identity
 from ...raft.memory_files import MemoryFiles
@@ -91,7 +91,7 @@ class SimDatabase:
         """Keep the data."""
 
 
-class SimSchedulerProcesses:
+class SimSchedulerProcesses(BasePort):
     """The scheduler processes of the master on `master`. They share its clock, and end with its process."""
 
     def __init__(self, world: World, master: Host) -> None:
@@ -104,9 +104,6 @@ class SimSchedulerProcesses:
         self._started = 0
         self.of_other_kinds: list[Framework] = []
         """Every scheduler of `OTHER_KINDS` that has run here, for invariants."""
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if principal == LOCAL and isinstance(message, StartSchedulers):

@@ -23,7 +23,7 @@ from ...protocol.messages.clients import Order, Query, QueryResult, TimeRequest
 from ...protocol.messages.containers import ContainerExited, LaunchContainer
 from ...protocol.messages.hosts import ApplyPool
 from ...protocol.messages.scheduler import OperationResult, Refused
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort, Outlet
 from ...protocol.resources.bundle import MILLI
 from ..build import cluster
 from ..world.containers import Run
@@ -73,7 +73,7 @@ class JobOutcome(msgspec.Struct):
         return self.start_s - self.job.submit_s
 
 
-class _Client:
+class _Client(BasePort):
     """The port through which one principal asks the master."""
 
     def __init__(self) -> None:
@@ -84,9 +84,6 @@ class _Client:
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         self.answers.append(message)
-
-    def close(self) -> None:
-        """There is nothing to release."""
 
 
 class Replay:

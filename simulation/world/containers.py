@@ -57,7 +57,7 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.messages.health import LAUNCHER
 from ...protocol.ownership import LOCAL
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort, Outlet
 from ...protocol.retention import Action, decide_what_goes, wanted_room
 from ...protocol.validation.network import published_error
 from ...runtime.removal_text import removal_error
@@ -667,14 +667,11 @@ class FakeContainerizer:
     }
 
 
-class FakeSync:
+class FakeSync(BasePort):
     """The `sync` port over the files that `Survivors` holds."""
 
     def __init__(self, survivors: Survivors) -> None:
         self._survivors = survivors
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, SyncFiles) and principal == LOCAL:
@@ -692,16 +689,13 @@ class FakeSync:
         self._outlet.send(agent, FilesSynced(request.number, request.container_id))
 
 
-class FakeSandbox:
+class FakeSandbox(BasePort):
     """The `sandbox` port over the files that `Survivors` holds, on a disk with `space`. A simulated host has no
     caches."""
 
     def __init__(self, survivors: Survivors, space: Callable[[], Space] = lambda: Space(0, 0)) -> None:
         self._space = space
         self._survivors = survivors
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, ReadFile) and principal == LOCAL:
@@ -717,9 +711,6 @@ class FakeSandbox:
             self._outlet.send(sender, RemovalsFound(message.operation_id, tuple(removals)))
         else:
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
-
-    def close(self) -> None:
-        """Do nothing: there are no resources to release."""
 
     def _read(self, message: ReadFile) -> FileData:
         if removal := self._survivors.removals.get(message.container_id):

@@ -28,17 +28,14 @@ from ...protocol.messages.http import (
     PathContents,
     PeerMessage,
 )
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort
 from .containers import Survivors
 
 AGENT = local("agent")
 
 
-class AnsweringPort:
+class AnsweringPort(BasePort):
     """A port that answers each local message with the messages that `answers` returns."""
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def answers(self, message: Message) -> Iterable[Message]:
         """Handle `message`, and return the answers."""
@@ -47,9 +44,6 @@ class AnsweringPort:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         for answer in self.answers(message) if principal == "local" else ():
             self._outlet.send(sender, answer, cause)
-
-    def close(self) -> None:
-        """Do nothing: the port holds no resources."""
 
 
 class Exchange(msgspec.Struct):

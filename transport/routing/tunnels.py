@@ -16,7 +16,7 @@ from ...protocol.ids import Address, Principal, node_of
 from ...protocol.messages.agents import OpenTunnel
 from ...protocol.messages.base import Message
 from ...protocol.ownership import TRUSTED
-from ...protocol.ports import Outlet
+from ...protocol.ports import BasePort
 from ...protocol.senders import Sender
 from . import socks
 from .own_host import listening_at
@@ -32,16 +32,13 @@ _MECHANISM = slice(12, 32)
 """ZMTP's greeting (ZeroMQ's RFC 23)."""
 
 
-class TunnelPort:
+class TunnelPort(BasePort):
     """`routes()` are the agent's. `bind` is the host on which it listens; empty for every interface."""
 
     def __init__(self, routes: Callable[[], Routes], bind: str) -> None:
         self._routes = routes
         self._bind = bind
         self._tunnels: set[asyncio.Task[None]] = set()
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def close(self) -> None:
         for tunnel in self._tunnels:

@@ -10,20 +10,17 @@ import psutil
 from ....protocol.ids import Address, Principal
 from ....protocol.messages.base import Message
 from ....protocol.messages.http import HostLoad, MeasureHost
-from ....protocol.ports import Outlet
+from ....protocol.ports import BasePort
 from ....protocol.senders import Sender, may_send
 
 ACCEPTS: dict[type[Message], Sender] = {MeasureHost: Sender.PORT}
 
 
-class HostLoadPort:
+class HostLoadPort(BasePort):
     """Answers each MeasureHost. `measure` returns further metrics by name."""
 
     def __init__(self, measure: Callable[[], dict[str, float]] = lambda: {}) -> None:
         self._measure = measure
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not isinstance(message, MeasureHost) or not may_send(ACCEPTS, principal, message):
@@ -34,6 +31,3 @@ class HostLoadPort:
             message.exchange, *os.getloadavg(), os.cpu_count() or 1, memory.free, memory.total, self._measure()
         )
         self._outlet.send(sender, load, cause)
-
-    def close(self) -> None:
-        """Do nothing: this port holds no resources."""

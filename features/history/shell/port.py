@@ -34,7 +34,7 @@ from ....protocol.messages.history import (
     TaskHistory,
 )
 from ....protocol.messages.scheduler import Refused
-from ....protocol.ports import Outlet
+from ....protocol.ports import BasePort, Outlet
 from ....protocol.senders import Sender, may_send
 from ..job_rows import to_row
 from ..usage import MAX_MESSAGE_CHARS
@@ -122,11 +122,8 @@ class _Query(Struct, eq=False):
     since_us: int
 
 
-class NoHistoryPort:
+class NoHistoryPort(BasePort):
     """The mailbox of a master that keeps no history. It tells a backup so, to which silence would be a failure."""
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, ExportHistory) and may_send(ACCEPTS, principal, message):
@@ -135,9 +132,6 @@ class NoHistoryPort:
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
 
     def on_flush(self) -> None:
-        pass
-
-    def close(self) -> None:
         pass
 
 

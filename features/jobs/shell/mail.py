@@ -11,7 +11,7 @@ from ....isolation.pipeline.threads import Threads
 from ....protocol.ids import Address, Principal, id_number
 from ....protocol.messages.base import Message
 from ....protocol.messages.jobs import SendNotice
-from ....protocol.ports import Outlet
+from ....protocol.ports import BasePort
 from ....protocol.senders import Sender, may_send
 from ....protocol.task_state import state_of_outcome
 
@@ -35,15 +35,12 @@ def _one_line(text: str) -> str:
     return "".join(character if character.isprintable() else " " for character in text)
 
 
-class NoticesPort:
+class NoticesPort(BasePort):
     """`program` is the setting `mail_program`."""
 
     def __init__(self, program: str) -> None:
         self._program = program
         self._threads = Threads(1, "notices")
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def close(self) -> None:
         self._threads.close()

@@ -21,7 +21,7 @@ from ....isolation.zygote import request_fork
 from ....protocol.ids import Address, Principal, address, local
 from ....protocol.messages.base import Message
 from ....protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
-from ....protocol.ports import Outlet
+from ....protocol.ports import BasePort
 from ....protocol.senders import Sender, may_send
 from ....runtime.logs import LogStyle
 from ....transport.zmq import ZmqTransport
@@ -48,7 +48,7 @@ class _Child(NamedTuple):
     public_key: bytes
 
 
-class SchedulersPort:
+class SchedulersPort(BasePort):
     """Runs scheduler processes. `zygote` is the control socket of their zygote. Without one, or after its death,
     `python -m program` becomes the next. `transport` returns the master's open transport."""
 
@@ -61,9 +61,6 @@ class SchedulersPort:
         self._transport = transport
         self._log_style: LogStyle = log_style
         self._children: dict[str, _Child] = {}
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):

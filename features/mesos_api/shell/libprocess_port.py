@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from ....protocol.ids import Address, Principal, local
 from ....protocol.messages.base import Message
 from ....protocol.messages.http import ClosePeer, PeerGone, PeerMessage
-from ....protocol.ports import Outlet
+from ....protocol.ports import BasePort
 from ....protocol.senders import Sender, may_send
 from ...gateway.shell.driver_marks import UNKNOWN
 
@@ -114,7 +114,7 @@ async def _connect(address: str, port: int, mark: int) -> socket.socket:
     return connection
 
 
-class LibprocessPort:
+class LibprocessPort(BasePort):
     """Delivers each PeerMessage, connecting to the peer first if necessary. `actor` receives each PeerGone. `mark_of`
     is `DriverMarks.of`; an agent needs none, because it reaches its executors without a published port."""
 
@@ -126,9 +126,6 @@ class LibprocessPort:
         #: At least each peer's unsent bytes, in the order in which they fell behind; and their sum.
         self._behind: dict[Peer, int] = {}
         self._behind_bytes = 0
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):

@@ -14,7 +14,7 @@ from ....protocol.ids import Address, Principal
 from ....protocol.messages.base import Message
 from ....protocol.messages.hosts import CallProvider, ProviderAnswer
 from ....protocol.messages.scheduler import Refused
-from ....protocol.ports import Outlet, TimerHandle
+from ....protocol.ports import BasePort, TimerHandle
 from ....protocol.senders import Sender, may_send
 from ....transport.invitations import PREFIX, Token
 from ....transport.security import Keys
@@ -26,16 +26,13 @@ LAST_WORDS_US = 1_000_000
 """After the deadline, a provider has this long to report its own timeout."""
 
 
-class ProvidersPort:
+class ProvidersPort(BasePort):
     """`keys` and `masters` return the cluster's present ones, for the tokens of new hosts."""
 
     def __init__(self, keys: Callable[[], Keys | None], masters: Callable[[], Sequence[str]]) -> None:
         self._keys = keys
         self._masters = masters
         self._unanswered: dict[CallProvider, TimerHandle] = {}
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if may_send(ACCEPTS, principal, message) and isinstance(message, CallProvider):

@@ -12,7 +12,7 @@ from ....features.mesos_api.gateway import GatewaySettings, MasterGateway
 from ....protocol.ids import Address, Principal
 from ....protocol.messages.base import Message
 from ....protocol.messages.http import HostLoad, HttpChunks, HttpGone, HttpRequest, HttpResponse, MeasureHost
-from ....protocol.ports import Outlet
+from ....protocol.ports import BasePort
 from ...world.http import Exchange
 from ...world.world import World
 
@@ -21,7 +21,7 @@ CLIENT_IP = "10.0.3.1"
 JSON = {"content-type": "application/json"}
 
 
-class SimGateway:
+class SimGateway(BasePort):
     """A gateway's process, on a host called `name`. This object also stands in for the process's ports.
     `make` creates another actor than the default gateway, and `key` is the principal of the process."""
 
@@ -91,9 +91,6 @@ class SimGateway:
             self._open.popitem()[1].is_open = False
 
     # -- the ports
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, MeasureHost):

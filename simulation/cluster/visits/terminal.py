@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 from ....protocol.ids import Address, OperationId, Principal
 from ....protocol.messages.base import Message
 from ....protocol.messages.questions import OperationResult, Query, QueryResult, Refused
-from ....protocol.ports import Outlet
+from ....protocol.ports import BasePort
 from ....protocol.senders import Sender
 from ...world.kernel import ActorFailed
 from ...world.world import InvariantViolation
@@ -65,7 +65,7 @@ def resume(visit: Visit, answer: Message | None = None) -> None:
         raise ActorFailed(f"a command has raised {error!r}") from error
 
 
-class Terminal:
+class Terminal(BasePort):
     """The port of a host that has one user's key. No fault strikes that host."""
 
     def __init__(self, sim: Stage, user: str) -> None:
@@ -77,9 +77,6 @@ class Terminal:
         host = sim.world.add_host(self._name, principal=user)
         host.add_port("client", lambda: self).start()
         host.restartable = False
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         # The visit goes on after this event, so that its failure does not count as the port's.

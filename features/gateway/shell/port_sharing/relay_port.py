@@ -10,14 +10,14 @@ from collections.abc import Callable, Collection
 from .....protocol.ids import Address, Node, Principal, address, node_of
 from .....protocol.messages.agents import OpenTunnel
 from .....protocol.messages.base import Message
-from .....protocol.ports import Outlet
+from .....protocol.ports import BasePort
 from .....transport.routing import socks
 from .....transport.routing.routes import split
 from .....transport.routing.tunnels import MAILBOX
 from .....transport.zmq import ZmqTransport
 
 
-class RelayPort:
+class RelayPort(BasePort):
     """`members()` returns the masters' `host:port`, and `leader()` the leader's mailbox if that is another master.
     With `has_agent`, this process is a one-host cluster."""
 
@@ -33,14 +33,8 @@ class RelayPort:
         self._leader = leader
         self._has_agent = has_agent
 
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
-
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         self._outlet.log("unexpected_message", "debug", sender=sender, about=type(message).__name__)
-
-    def close(self) -> None:
-        """It holds nothing."""
 
     def decide(self, token: str, command: int, host: str, port: int) -> str:
         """Return the answer to the sharing process; see relay_requests.py."""

@@ -14,21 +14,18 @@ from .....protocol.messages.base import Message
 from .....protocol.messages.bounds import MAX_ID_CHARS
 from .....protocol.messages.jobs import MailSent, SendMail
 from .....protocol.messages.scheduler import Refused
-from .....protocol.ports import Outlet
+from .....protocol.ports import BasePort
 from .....protocol.senders import Sender, may_send
 from ...mail import JOB_TIMEOUT_S
 
 ACCEPTS: Mapping[type[Message], Sender] = {SendMail: Sender.PORT}
 
 
-class MailPort:
+class MailPort(BasePort):
     """`program` is the setting `mail_program`."""
 
     def __init__(self, program: str) -> None:
         self._program = program
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if may_send(ACCEPTS, principal, message) and isinstance(message, SendMail):

@@ -95,7 +95,6 @@ from .agent_parts.checks import Checks
 from .agent_parts.client_requests import SANDBOX, ClientRequests
 from .agent_parts.configuration import Configuration
 from .agent_parts.disk_pressure import DiskPressure
-from .agent_parts.exec_audit import ExecAudit
 from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import Executors
 from .agent_parts.file_syncs import FileSyncs
@@ -110,7 +109,6 @@ from .agent_parts.recovery import RECOVER_TIMER, Recovery
 from .agent_parts.registration import IDENTITY_KEY, Registration
 from .agent_parts.samples import Samples
 from .agent_parts.status_updates import StatusUpdates
-from .agent_parts.task_kills import TaskKills
 from .agent_parts.task_queues import TaskQueues
 from .agent_parts.tasks import Tasks
 from .agent_parts.update_streams import UpdateStreams
@@ -133,36 +131,6 @@ RECOVERY = "recovery"
 END_POLL_US = 500_000
 END_POLLS = 120
 """An agent that must terminate all its tasks before it exits polls every half second, for one minute."""
-
-PARTS = (
-    ImageLookups,
-    Registration,
-    StatusUpdates,
-    Executors,
-    Tasks,
-    TaskKills,
-    TaskQueues,
-    ClientRequests,
-    Departure,
-    Shutdown,
-    DiskPressure,
-    FileSyncs,
-    Health,
-    Uptime,
-    GpuUse,
-    IdleLimits,
-    ExecSessions,
-    ExecAudit,
-    Checks,
-    Samples,
-    Configuration,
-    AgentAccess,
-    AgentKeys,
-    Oversubscription,
-    AgentResources,
-    VolumeSizes,
-)
-"""Classes of the parts that handle messages beside the agent itself."""
 
 
 class ResultKeeper(Protocol):
@@ -249,6 +217,8 @@ class Agent(Actor):
         self.access = AgentAccess(self.workload.access, self.sessions.follow_access)
         self.keys = AgentKeys(settings.has_keys)
         self.oversubscription = Oversubscription(settings, self.workload, self.requests, kills, self._report_conditions)
+        parts = list(vars(self).values())  # an attribute without marked methods adds no handler
+
         #: The last report of each containerizer.
         self._slow_containers: dict[str, tuple[SlowContainer, ...]] = {}
         self._shutdown_text = ""
@@ -258,7 +228,6 @@ class Agent(Actor):
             self.extensions.add(create(self))
         self._keeper = self.extensions.find(ResultKeeper)
 
-        parts = (part for part in vars(self).values() if isinstance(part, PARTS))
         self._parts.add(
             (self, *parts, kills, sizes, self.sessions.audit, *self.extensions.parts),
             {

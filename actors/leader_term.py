@@ -135,7 +135,7 @@ class LeaderTerm:
             self.restores,
         )
         self.hosts = Hosts(tables, self.registry, self.offers, self.quarantine)
-        self.drains = Drains(tables, self.registry, self.kills, self.failures)
+        self.drains = Drains(tables, self.kills, self.failures)
         self.removals = Removals(tables, self.registry)
         self.ephemeral_agents = EphemeralAgents(tables, self.registry, self.failures)
         self.journal_writer = JournalWriter(tables, self.registry)

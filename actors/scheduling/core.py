@@ -461,13 +461,11 @@ class SchedulerCore:
         With `top_roles`, only these roles and those below them are included. The shares are unweighted, so that they
         can be compared with the weights.
         """
-        self.state.refresh()
         tree = self.state.tree
         found = list[tuple[Role, FrameworkId | None, int]]()
-        for path in sorted(tree.roles if top_roles is None else _subtrees(map(tree.roles.get, top_roles))):
-            node = tree.roles[path]
-            role = Role(path)
-            found.append((role, None, tree.share_of(tree.held_in(node))))
+        for role, share in self.role_shares(top_roles).items():
+            node = tree.roles[role]
+            found.append((role, None, share))
             found += [(role, name, tree.share_of(node.jobs[name].amounts)) for name in sorted(node.jobs)]
         return found
 

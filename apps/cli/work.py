@@ -5,10 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
+from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
 
 from ...features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
-from ...features.job_client.shell.jobs import instruct
+from ...features.job_client.shell.jobs import instruct, read
 from ...features.jobs.shell.lookup import label
 from ...features.jobs.shell.names import find_task, resolve
 from ...features.jobs.shell.orders import move_to_top
@@ -23,7 +24,10 @@ from ...features.jobs.summary import (
     submitted_kind,
 )
 from ...protocol import instructions
-from ...protocol.messages.clients import KillByOperator, ReleaseRestored
+from ...protocol.durations import duration_ms
+from ...protocol.ids import Role
+from ...protocol.messages.clients import KillByOperator, Needs, ReleaseRestored, TimeRequest
+from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import HELD_BY_RESTORE
 from ...runtime.client import Client
 from ...runtime.connection import Connection, new_id
@@ -201,15 +205,8 @@ def requeue(
 
 def _check_time_limit(cluster: Connection, job: JobRow, text: str) -> None:
     """Raise InvalidInput if the operator does not allow this limit for all groups of the batch."""
-    from msgspec.structs import replace
-
-    from ...features.job_client.shell.jobs import read
     from ...features.jobs.shell.time_limits import ask_time_limit
     from ...features.jobs.specs.jobs import batch_spec
-    from ...protocol.durations import duration_ms
-    from ...protocol.ids import Role
-    from ...protocol.messages.clients import Needs, TimeRequest
-    from ...protocol.resources.bundle import Resources
 
     limit_ms = duration_ms(text, "time_limit")
     request = TimeRequest(Needs(Role(job["roles"][0]), Resources()), limit_ms, framework_id=job["framework_id"])

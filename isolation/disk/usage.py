@@ -9,6 +9,7 @@ So a sandbox with millions of files delays neither the others nor the agent's sh
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import os
 import stat
@@ -184,13 +185,10 @@ def _trouble(error: OSError) -> str:
 
 def measured(path: str) -> DiskUsage:
     """Measure `path` in one blocking call. Raises OSError."""
-    walk = DiskWalk(path)
-    try:
+    with contextlib.closing(DiskWalk(path)) as walk:
         while (found := walk.step()) is None:
             pass
         return found
-    finally:
-        walk.close()
 
 
 ENTRIES_PER_S = 5_000

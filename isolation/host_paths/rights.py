@@ -11,7 +11,7 @@ from io import BufferedReader
 from pathlib import Path
 from typing import NamedTuple
 
-from ..inside import open_through
+from ..inside import closed_after, open_through
 
 NOBODY = 65_534
 
@@ -145,12 +145,10 @@ AGENTS_RULES = ReadRules()
 def read_if_regular(handle: int) -> BufferedReader | None:
     """Open the file of an O_PATH descriptor for reading, and close that descriptor. Returns None for any other kind of
     file, without opening it: that alone starts a watchdog device, or wakes the writer of a FIFO. Raises OSError."""
-    try:
+    with closed_after(handle):
         if not stat.S_ISREG(os.fstat(handle).st_mode):
             return None
         return os.fdopen(os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb")
-    finally:
-        os.close(handle)
 
 
 def _real_path(descriptor: int) -> Path:

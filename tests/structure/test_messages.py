@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 import re
 from collections.abc import Iterator
-from types import ModuleType
+from types import MethodType, ModuleType
 from typing import get_args
 
 import pytest
@@ -29,6 +29,7 @@ from mesos_actor.protocol.messages.base import Message, Record
 from mesos_actor.protocol.messages.clients import Order
 from mesos_actor.protocol.messages.registry import RECORD_KINDS, Command
 from mesos_actor.protocol.senders import Sender
+from tests.actors.agent_bench import SETTINGS
 from tests.structure.sources import ROOT
 
 ALL: list[type[Message] | type[Record]] = [*MESSAGES.values(), *RECORDS.values()]
@@ -55,7 +56,9 @@ def _port_modules() -> Iterator[ModuleType]:
 def test_it_is_declared_who_may_send_each_message() -> None:
     """A handler that names no sender, or a message that nobody takes, would be a hole that nobody sees."""
     master_parts = (master.Master, *PARTS, *MASTER_EXTENSIONS, Mailer)
-    agent_parts = (agent.Agent, *agent.PARTS, *http_agent.PARTS, Accountant, Saver, WorkdirRelay)
+    handlers = agent.Agent(SETTINGS)._parts.messages.values()
+    composed = [type(handler.__self__) for _, handler in handlers if isinstance(handler, MethodType)]
+    agent_parts = (*composed, *http_agent.PARTS, Accountant, Saver, WorkdirRelay)
     framework_parts = (driver.FrameworkActor, *driver.PARTS, executor.ExecutorActor, SchedulerRunner, HostedScheduler)
     gateway_parts = (gateway.MasterGateway, *gateway.PARTS, HttpFramework)
 

@@ -66,9 +66,8 @@ def _main_task_of(task: TaskEntry) -> tuple[FrameworkId, str]:
 class Drains(TermPart):
     """Carries out the drains that `Hosts` has recorded."""
 
-    def __init__(self, tables: TermTables, registry: RegistryClient, kills: Kills, failures: AgentFailures) -> None:
+    def __init__(self, tables: TermTables, kills: Kills, failures: AgentFailures) -> None:
         super().__init__(tables)
-        self.registry = registry
         self.kills = kills
         self.failures = failures
         #: framework -> (the inverse offers last sent, passes since they changed)

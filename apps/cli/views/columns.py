@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from ....features.jobs.summary import submitted_kind
 from ....protocol.ids import id_number
+from ....protocol.resources.text import amount_text
 from ...terminal.cells import Quantity, age, amount, duration, usage
 from ...terminal.table import WIDE, Column, RowT
 
@@ -38,8 +39,6 @@ def scalars(resources: Mapping[str, Any] | None) -> dict[str, float]:
 
 def amounts(resources: Mapping[str, float | str]) -> str:
     """Return resources as they can be typed: `cpus:4;mem:2GiB`."""
-    from ....protocol.resources.text import amount_text
-
     texts = (
         f"{name}:{value if isinstance(value, str) else amount_text(name.partition('(')[0], round(value * 1_000))}"
         for name, value in resources.items()

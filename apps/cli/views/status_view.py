@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from ....features.jobs.summary import away_text
 from ....runtime.connection import Connection
 from ...terminal.cells import age, printable, usage
 from ...terminal.listing import watchable
@@ -75,8 +76,6 @@ def status(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
 def _missing(frameworks: Sequence[JobRow]) -> list[str]:
     """Return advice for the first few disconnected schedulers."""
-    from ....features.jobs.summary import away_text
-
     texts = [text for framework in frameworks if (text := away_text(framework))]
     if len(texts) <= MAX_MISSING:
         return texts

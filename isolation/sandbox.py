@@ -274,9 +274,8 @@ class FileSandbox:
         if not message.team_name:
             self._outlet.send(sender, self._read(message))
         elif self._readers.unfinished(message.team_name) >= MAX_WAITING_READS:
-            self._outlet.send(
-                sender, FileData(message.operation_id, message.offset_bytes, 0, error=TOO_MANY_READS, problem="busy")
-            )
+            refusal = FileData(message.operation_id, message.offset_bytes, 0, error=TOO_MANY_READS, problem="busy")
+            self._outlet.send(sender, refusal)
         else:
             self._readers.run(partial(self._read, message), partial(self._outlet.send, sender), message.team_name)
 
@@ -288,9 +287,8 @@ class FileSandbox:
 
         answer = self._read_curve(sandbox, message) if message.path == CURVE else read_files(sandbox, message)
         if answer.error and not self._is_readable(sandbox):
-            return replace(
-                answer, error=removal_error(self._removals.find(sandbox, message.container_id)), problem="removed"
-            )
+            removal = self._removals.find(sandbox, message.container_id)
+            return replace(answer, error=removal_error(removal), problem="removed")
         return answer
 
     def _read_curve(self, sandbox: str, message: ReadFile) -> FileData:
@@ -339,11 +337,8 @@ class FileSandbox:
 
         self._listings += 1
         if self._listings > MAX_LISTINGS:
-            reply(
-                FileList(
-                    message.operation_id, error=f"{MAX_LISTINGS} listings are waiting; ask again later", problem="busy"
-                )
-            )
+            text = f"{MAX_LISTINGS} listings are waiting; ask again later"
+            reply(FileList(message.operation_id, error=text, problem="busy"))
         else:
             self._threads.run(work, reply, f"list {message.framework_id}")  # a large one delays no other
 

@@ -18,14 +18,7 @@ from ...protocol.errors import InvalidInput, LocalError, MesosActorError, NotFou
 from ..calls.environment import Environment, surroundings_of
 from ..calls.values import Handle, Outbox, Parcel
 from ..jobs.specs.entrances import ACTORS
-from ..jobs.specs.options import (
-    STAND_IN,
-    TaskOptions,
-    as_parsed,
-    batch_of,
-    check_options,
-    errors_by_option,
-)
+from ..jobs.specs.options import STAND_IN, TaskOptions, as_parsed, batch_of, check_options, errors_by_option
 from . import frames
 from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name, error_of
 from .api import SpawnOptions as SpawnOptions

@@ -32,7 +32,7 @@ def reported_exit(container_id: ContainerId, state: EngineState, report: RelayRe
         return None
 
     ended = replace(state, exit_code=report.exit_code, oom="oom" in report.actions)
-    return with_output_loss(exited_of(container_id, ended, killed=False), report)
+    return with_output_loss(exited_of(container_id, ended), report)
 
 
 def with_output_loss(exited: ContainerExited, report: RelayReport) -> ContainerExited:
@@ -57,5 +57,5 @@ def unreported_exit(container_id: ContainerId, state: EngineState, engine: Engin
     # An engine remembers no events from before its own start.
     is_own_end = "die" in actions or engine.has_live_restore()
     if is_own_end and state.exit_code != NO_EXIT_CODE:
-        return exited_of(container_id, state, killed=False)
+        return exited_of(container_id, state)
     return ContainerExited(container_id, text=UNSEEN)

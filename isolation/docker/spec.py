@@ -365,16 +365,16 @@ def _mount(volume: Volume) -> dict[str, Any]:
     return {"Type": kind, "Source": source, "Target": volume.container_path, "ReadOnly": volume.read_only}
 
 
-def exited_of(container_id: ContainerId, state: EngineState, killed: bool) -> ContainerExited:
+def exited_of(container_id: ContainerId, state: EngineState) -> ContainerExited:
     """Build the exit message. Like a shell, the engine reports signal N as 128 + N, so `exit 137` looks like KILL."""
     code = state.exit_code
     if state.oom:
         limit = f" of {state.mem_limit_bytes} bytes" if state.mem_limit_bytes else ""
         text = f"out of memory: it went past its limit{limit}"
         signal = code - 128 if code > 128 else 9
-        return ContainerExited(container_id, signal=signal, killed=killed, text=text, limitation="memory")
+        return ContainerExited(container_id, signal=signal, text=text, limitation="memory")
     if 128 < code <= 128 + 64:
-        return ContainerExited(container_id, signal=code - 128, killed=killed, text=state.error)
+        return ContainerExited(container_id, signal=code - 128, text=state.error)
     if not 0 <= code <= 255:
-        return ContainerExited(container_id, killed=killed, text=f"the engine tells the exit status {code}")
-    return ContainerExited(container_id, exit_status=code, killed=killed, text=state.error)
+        return ContainerExited(container_id, text=f"the engine tells the exit status {code}")
+    return ContainerExited(container_id, exit_status=code, text=state.error)

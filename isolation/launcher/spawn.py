@@ -80,7 +80,28 @@ def spawn(program: Program, stdin: int = -1, to_relay: int = -1) -> tuple[int, i
     except (OSError, ValueError) as error:
         raise SpawnError("sandbox", f"cannot enter the sandbox {program.cwd!r}: {error_text(error)}") from None
     path = program.env.get("PATH") or DEFAULT_PATH
-    return _fork(program, path, stdin, to_relay)
+
+    if program.confine:
+        _confinement()  # import before the fork, or every child would import it again
+    if program.output_files:
+        from . import output_files  # noqa: F401 - for the child, which cannot import once it is confined
+    if program.user:
+        import pwd  # noqa: F401 - once, and not in every child
+
+    # The child reports errors through a close-on-exec pipe.
+    pipe: list[int] = []
+    try:
+        pipe += os.pipe2(os.O_CLOEXEC)
+        pid = os.fork()
+    except OSError as error:
+        for descriptor in pipe:
+            os.close(descriptor)
+        raise SpawnError("spawn", f"cannot start a process: {error_text(error)}") from None
+    reader, writer = pipe
+    if pid == 0:
+        _become(program, path, stdin, to_relay, writer)
+    os.close(writer)
+    return pid, reader
 
 
 def start_like_execvp(begin: Callable[[str, list[str]], _Result], file: str, argv: list[str]) -> _Result:
@@ -168,29 +189,6 @@ def _user(user: str) -> tuple[int, int, str]:
     except (KeyError, OverflowError):
         raise SpawnError("spawn", f"user: there is no user {user!r} on this host") from None
     return entry.pw_uid, entry.pw_gid, entry.pw_name
-
-
-def _fork(program: Program, path: str, stdin: int, to_relay: int) -> tuple[int, int]:
-    """Fork to start `program`. The child reports errors through a close-on-exec pipe."""
-    if program.confine:
-        _confinement()  # import before the fork, or every child would import it again
-    if program.output_files:
-        from . import output_files  # noqa: F401 - for the child, which cannot import once it is confined
-    if program.user:
-        import pwd  # noqa: F401 - once, and not in every child
-    pipe: list[int] = []
-    try:
-        pipe += os.pipe2(os.O_CLOEXEC)
-        pid = os.fork()
-    except OSError as error:
-        for descriptor in pipe:
-            os.close(descriptor)
-        raise SpawnError("spawn", f"cannot start a process: {error_text(error)}") from None
-    reader, writer = pipe
-    if pid == 0:
-        _become(program, path, stdin, to_relay, writer)
-    os.close(writer)
-    return pid, reader
 
 
 def read_report(report: int) -> SpawnError | None:

@@ -20,7 +20,8 @@ AIMED_FAULTS = ("crash", "break", "stall", "pause", "duplicate", "delay")
 """What the nemesis draws at single messages. With these no host is lost for good, so all work can end."""
 
 
-def _draw_us(rng: random.Random, first_s: float, last_s: float) -> int:
+def draw_us(rng: random.Random, first_s: float, last_s: float) -> int:
+    """Return a time between the two, in microseconds."""
     return round(rng.uniform(first_s, last_s) * SECOND_US)
 
 
@@ -38,7 +39,7 @@ def _draw_sbatch(rng: random.Random, earlier: list[workload.Sbatch]) -> workload
     seconds = rng.choice((0.2, 3, 8)) if array else rng.choice((1, 10, 25, 70))
     awaited = rng.sample(earlier, min(len(earlier), rng.choice((0, 1, 1, 2))))
     return workload.Sbatch(
-        at_us=_draw_us(rng, 4 * len(earlier), 4 * len(earlier) + 3),
+        at_us=draw_us(rng, 4 * len(earlier), 4 * len(earlier) + 3),
         name=f"job{len(earlier)}",
         seconds=seconds,
         failing=tuple(index for index in array or (0,) if rng.random() < 0.15),
@@ -62,19 +63,19 @@ def _use_slurm(rng: random.Random) -> Iterator[AnyStep]:
         jobs.append(job)
         yield job
         if job.is_held:
-            yield workload.OrderSlurmJob(job.at_us + _draw_us(rng, 1, 25), job.name, "release")
+            yield workload.OrderSlurmJob(job.at_us + draw_us(rng, 1, 25), job.name, "release")
         if rng.random() < 0.4:
-            yield workload.OrderSlurmJob(job.at_us + _draw_us(rng, 4, 20), job.name, "requeue")
+            yield workload.OrderSlurmJob(job.at_us + draw_us(rng, 4, 20), job.name, "requeue")
         if rng.random() < 0.25:
             index = rng.choice((None, *job.array))
-            yield workload.OrderSlurmJob(job.at_us + _draw_us(rng, 1, 20), job.name, "cancel", index)
+            yield workload.OrderSlurmJob(job.at_us + draw_us(rng, 1, 20), job.name, "cancel", index)
 
 
 def _use_cron(rng: random.Random) -> Iterator[AnyStep]:
     for number in range(2):
-        suspend_us = _draw_us(rng, 30, 150)
+        suspend_us = draw_us(rng, 30, 150)
         yield workload.KeepSchedule(
-            at_us=_draw_us(rng, 0, 15),
+            at_us=draw_us(rng, 0, 15),
             name=f"cron{number}",
             seconds=rng.choice((2, 2, 58, 75)),
             every_minutes=rng.choice((1, 1, 2, 3)),
@@ -82,7 +83,7 @@ def _use_cron(rng: random.Random) -> Iterator[AnyStep]:
             time_zone=rng.choice(ZONES),
             overlap=rng.choice(("skip", "allow", "replace")),
             starting_deadline_s=rng.choice((15, 3_600)),
-            suspended_us=rng.choice(((), (suspend_us, suspend_us + _draw_us(rng, 20, 90)))),
+            suspended_us=rng.choice(((), (suspend_us, suspend_us + draw_us(rng, 20, 90)))),
         )
 
 
@@ -94,7 +95,7 @@ def _use_calls(rng: random.Random) -> Iterator[AnyStep]:
 def _use_mesos_api(rng: random.Random) -> Iterator[AnyStep]:
     yield workload.UseMesosApi(0, rng.randint(10, 20), rng.choice((0, 0, 0.04)), rng.choice(("", "", "host1")))
     if rng.random() < 0.3:
-        yield workload.PlanMaintenance(_draw_us(rng, 3, 20), 0, 86_400 * SECOND_US, 60 * SECOND_US)
+        yield workload.PlanMaintenance(draw_us(rng, 3, 20), 0, 86_400 * SECOND_US, 60 * SECOND_US)
 
 
 class Interface(NamedTuple):
@@ -115,7 +116,7 @@ TURNS = ("slurm", "calls", "mesos-api", "slurm", "cron")
 
 
 def _draw_mishap(rng: random.Random, shape: ClusterShape, interface: Interface) -> AnyFault | AnyStep:
-    at_us = _draw_us(rng, 3, interface.length_s / 2)
+    at_us = draw_us(rng, 3, interface.length_s / 2)
     lasts_us = rng.choice((1, 5, 45)) * SECOND_US
     number = rng.randrange(shape.agents)
     agent = f"agent{number}"

@@ -13,13 +13,10 @@ from ..cluster import workload
 from ..cluster.workload import AnyStep
 from ..runs.trial import ClusterShape, Machine, Trial
 from ..world.faults import Crash, Isolate, Timed
+from .interfaces import draw_us
 from .job_files import ENDLESS_S, File, command, resources
 
 AFTER_RELEASE_US = 200 * SECOND_US
-
-
-def _draw_us(rng: random.Random, from_s: float, to_s: float) -> int:
-    return round(rng.uniform(from_s, to_s) * SECOND_US)
 
 
 def _draw_groups(rng: random.Random) -> list[File]:
@@ -55,15 +52,15 @@ def _draw_faults(rng: random.Random, shape: ClusterShape, lost_us: int, back_us:
     """A host returns late, restarts or never returns. Masters restart around the release."""
     match rng.choice(("none", "late", "restarted", "dead")):
         case "late":
-            yield Isolate("agent0", lost_us, _draw_us(rng, 20, 150))
+            yield Isolate("agent0", lost_us, draw_us(rng, 20, 150))
         case "restarted":
-            yield Crash("agent0", lost_us, _draw_us(rng, 1, 40), machine=rng.random() < 0.5)
+            yield Crash("agent0", lost_us, draw_us(rng, 1, 40), machine=rng.random() < 0.5)
         case "dead":
             yield Crash("agent0", lost_us, None, machine=True)
 
     for number in range(shape.masters):
         if rng.random() < 0.4:
-            yield Crash(f"master{number}", back_us + _draw_us(rng, 3, 60), _draw_us(rng, 1, 5))
+            yield Crash(f"master{number}", back_us + draw_us(rng, 3, 60), draw_us(rng, 1, 5))
 
 
 def draw_restore(seed: int) -> Trial:
@@ -72,10 +69,10 @@ def draw_restore(seed: int) -> Trial:
     machine = Machine(resources=resources(rng.choice((2, 3, 4))), invited=rng.random() < 0.5)
     shape = ClusterShape(masters=rng.choice((1, 1, 3)), agents=0, machines=(machine,) * rng.choice((2, 3)))
 
-    restore = workload.RestoreBackup(_draw_us(rng, 12, 35), _draw_us(rng, 5, 90), _draw_us(rng, 2, 25))
+    restore = workload.RestoreBackup(draw_us(rng, 12, 35), draw_us(rng, 5, 90), draw_us(rng, 2, 25))
     lost_us = restore.at_us + restore.after_us
     back_us = lost_us + restore.down_us
-    release = workload.ReleaseRestored(back_us + _draw_us(rng, 0, rng.choice((3, 120, 120))))
+    release = workload.ReleaseRestored(back_us + draw_us(rng, 0, rng.choice((3, 120, 120))))
 
     faults = sorted(_draw_faults(rng, shape, lost_us, back_us), key=lambda fault: fault.at_us)
     return Trial(

@@ -29,17 +29,7 @@ from operator import add, mul, neg
 from ....protocol.ids import FrameworkId, Role
 from ..vectors import Kinds, Vector
 from .demand import Preferences
-from .nodes import (
-    DEFAULT_WEIGHT_MILLI,
-    InnerNode,
-    JobQueue,
-    Node,
-    QueueEntry,
-    RoleNode,
-    SortKey,
-    UserNode,
-    name_by_age,
-)
+from .nodes import DEFAULT_WEIGHT_MILLI, InnerNode, JobQueue, Node, QueueEntry, RoleNode, SortKey, UserNode, name_by_age
 from .usage import PastUse, UsageKey
 
 WEIGHT_SHIFT = 64

@@ -45,12 +45,7 @@ from ...terminal.cells import duration
 from ..exit_status import Exit, exit_of_task, signal_name
 from ..options import SLOWEST_CLUSTER, FailoverTimeout
 from ..output import note
-from .task_options import (
-    GivenOptions,
-    passed_names,
-    with_task_options,
-    without_spec_location,
-)
+from .task_options import GivenOptions, passed_names, with_task_options, without_spec_location
 from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput, is_output_collected
 
 if TYPE_CHECKING:

@@ -547,9 +547,8 @@ class CallableFramework(Framework):
                 self.submitter.tell(data[1:].decode(errors="replace"))
         elif data[:1] == wire.RELAYED:
             reply = _REPLIES.decode(data[1:])
-            if (
-                lane_task := self.lane_tasks.live.get(reply.task_id)
-            ) and lane_task.worker.info.executor_id == executor_id:
+            lane_task = self.lane_tasks.live.get(reply.task_id)
+            if lane_task and lane_task.worker.info.executor_id == executor_id:
                 self.lane_tasks.on_reply(lane_task.worker, reply)
                 self._advance()
         elif data[:1] == wire.PARTS:

@@ -23,6 +23,7 @@ from ....protocol.task_state import TaskState
 from ....runtime.agent_client import agent_of, read_task, result_of
 from ....runtime.client import Client, new_id
 from ....runtime.multiplexer import MAX_CONNECTIONS, Multiplexer
+from ...gateway.shell.port_sharing.accepted import until_readable
 from .exec_session import REPEAT_S, SessionStreams, ask_until_answered, run_beside
 
 if TYPE_CHECKING:
@@ -69,7 +70,7 @@ class Tunnel:
     async def accept(self, listener: socket.socket) -> None:
         """Take the listener's connections until cancelled."""
         while True:
-            await _until_readable(listener)
+            await until_readable(listener)  # unlike `sock_accept`, this loses no connection when it is cancelled
             if self._multiplexer.connection_count >= MAX_CONNECTIONS:
                 await asyncio.sleep(ACCEPT_AGAIN_S)
                 continue
@@ -125,17 +126,6 @@ class Tunnel:
             was_needed = not self.is_retired or self._multiplexer.connection_count > 0
             await asyncio.sleep(REPEAT_S)  # also after the last connection, whose last batch may be on its way
             await ask_until_answered(self._client, self._agent, ControlExec(new_id(), self._name), limit_s)
-
-
-async def _until_readable(listener: socket.socket) -> None:
-    """Unlike `sock_accept`, this loses no connection when it is cancelled."""
-    loop = asyncio.get_running_loop()
-    readable = asyncio.Event()
-    loop.add_reader(listener, readable.set)
-    try:
-        await readable.wait()
-    finally:
-        loop.remove_reader(listener)
 
 
 def _is_ready(task: TaskRow) -> bool:

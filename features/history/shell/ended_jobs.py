@@ -9,6 +9,7 @@ from __future__ import annotations
 import heapq
 import json
 import sqlite3
+from contextlib import closing
 from typing import Any
 
 from ....protocol.messages.ended_jobs import FindJobs, JobsFound
@@ -42,11 +43,9 @@ def find_jobs(db: sqlite3.Connection, request: FindJobs) -> JobsFound:
     columns = ", ".join(FRAMEWORKS.columns)
     rows = db.execute(f"SELECT {columns} FROM json_each(?) CROSS JOIN frameworks ON framework_id = value", (ids,))
     stored = (to_record(FrameworkHistory(*row), with_log=request.with_logs) for row in rows)
-    try:
+    with closing(rows):
         merged = heapq.merge(request.unstored, stored, key=position_of, reverse=True)
         page = cut_page(request.wanted, merged, with_logs=request.with_logs)
-    finally:
-        rows.close()
 
     horizon = db.execute("SELECT name, ended_us, number FROM horizons").fetchone()
     return JobsFound(request, page.records, page.has_more, Horizon(*horizon or ()))

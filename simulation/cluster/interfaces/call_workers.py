@@ -339,11 +339,8 @@ class SimWorker(Executor):
 
     def _answer(self, frame: bytes) -> Reply | None:
         request = decode(frame, type=Request)
-        return (
-            self.lane_tasks[request.task_id].receiver.on_request(request)
-            if request.task_id in self.lane_tasks
-            else Reply()
-        )
+        lane_task = self.lane_tasks.get(request.task_id)
+        return Reply() if lane_task is None else lane_task.receiver.on_request(request)
 
     def send(self, reply: Reply) -> None:
         self.submitter.reply(self.executor_id, reply)

@@ -33,8 +33,6 @@ class SimGateway(BasePort):
         make: Callable[[], Actor] | None = None,
         key: str = "cluster",
     ) -> None:
-        self.to_drivers: list[Message] = []
-        """Messages sent to the libprocess port."""
         self._numbers = itertools.count(1)
         self._open: dict[int, Exchange] = {}
         self.host = world.add_host(name, principal=key)
@@ -95,9 +93,8 @@ class SimGateway(BasePort):
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, MeasureHost):
             self._outlet.send(sender, HostLoad(message.exchange, 0.0, 0.0, 0.0, 1, 1 << 30, 2 << 30), cause)
-        elif not isinstance(message, HttpResponse | HttpChunks):
-            self.to_drivers.append(message)
-        elif (exchange := self._open.get(message.exchange)) is not None:
+        elif isinstance(message, HttpResponse | HttpChunks) and message.exchange in self._open:
+            exchange = self._open[message.exchange]
             exchange.receive(message)
             if not exchange.is_open:
                 del self._open[exchange.number]

@@ -284,7 +284,7 @@ def test_volumes_are_the_operators_decision() -> None:
     ],
 )
 def test_exit_codes_are_translated(state: EngineState, exited: ContainerExited) -> None:
-    assert exited_of(A, state, False) == exited
+    assert exited_of(A, state) == exited
 
 
 def test_names_in_the_engine_are_of_one_agent_and_one_container() -> None:

@@ -34,7 +34,7 @@ async def accepted_sockets(directory: Path) -> AsyncGenerator[socket.socket, Non
                 try:
                     data, ancillary, _, _ = link.recvmsg(1, socket.CMSG_LEN(4), socket.MSG_CMSG_CLOEXEC)
                 except BlockingIOError:
-                    await _readable(link)
+                    await until_readable(link)
                     continue
                 except ConnectionResetError:
                     break
@@ -72,7 +72,8 @@ def opened_directory(directory: Path) -> Iterator[str]:
         os.close(descriptor)
 
 
-async def _readable(link: socket.socket) -> None:
+async def until_readable(link: socket.socket) -> None:
+    """Wait until the socket has data or a connection, and take neither."""
     loop = asyncio.get_running_loop()
     ready = asyncio.Event()
     loop.add_reader(link, ready.set)

@@ -119,7 +119,7 @@ JOINS = {
     "pipeline/paths.writable_layer_of": "fixed names below the result of directory_name",
     "docker/spec.engine_name": "an engine's name, no path",
     "docker/spec._port_bindings": "a port and its protocol, no path",
-    "docker/container_thread._image": "an image's reference, no path",
+    "docker/container_thread._fetch_image": "an image's reference, no path",
     "docker/processes.is_in_container": "a process's number",
     "docker/engine.attach": "a URL with the engine's own id, no path",
     "docker/relay.report_path": "the name that spec.engine_name made",

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from ...protocol import variables
 from ...protocol.environment import PYTHON
 from ...protocol.errors import InvalidInput
 from ...protocol.messages.values import Command, ContainerSpec, Uri
@@ -32,12 +33,13 @@ class Environment(NamedTuple):
 
     def command(self, module: str, surroundings: Command = PLAIN) -> Command:
         """Return the command that runs `module` here, with the variables, files and container of `surroundings`."""
+        # Without -P, a user's `queue.py` in the sandbox would replace the module that the worker needs.
         if self.image:
             container = surroundings.container or ContainerSpec(self.image)
             container = replace(container, entrypoint=container.entrypoint or ())
-            return replace(surroundings, argv=(self.description, "-m", module), container=container)
+            return replace(surroundings, argv=(self.description, "-P", "-m", module), container=container)
 
-        argv: tuple[str, ...] = ("/bin/sh", "-c", f'exec "${{{PYTHON}:-python3}}" -m {module} "$@"', "sh")
+        argv: tuple[str, ...] = ("/bin/sh", "-c", f'exec "${{{PYTHON}:-python3}}" -P -m {module} "$@"', "sh")
         if self.description:
             argv += (self.description,)
         uris = surroundings.uris
@@ -48,14 +50,13 @@ class Environment(NamedTuple):
 
 def surroundings_of(task: TaskSpec) -> Command:
     """Return all that a worker's command has from the options `task`. Raises InvalidInput for what no worker has."""
-    command = task.to_command()
-    if command.expands:
-        raise InvalidInput("env: only a command gets {{ variables }} replaced; pass such a text as an argument")
+    if any(found[1][0] != '"' for value in task.env.values() for found in variables.VARIABLE.finditer(value)):
+        raise InvalidInput(f"env: a worker gets no variables replaced; write {variables.ESCAPE} for a plain {{{{")
     if relation := next((rule for rule in task.parsed_constraints("task") if rule.is_relation), None):
         raise InvalidInput(f"constraints: {relation} is a relation, which workers do not have; remove it")
 
-    # A worker finds its sandbox by starting there, and an image would choose another directory.
-    return replace(command, argv=(), cwd="." if command.image else "")
+    env = {name: variables.expand(value, {}) for name, value in task.env.items()}
+    return replace(task.to_command(), argv=(), cwd="", env=env, expands=False)
 
 
 def with_modules(command: Command, workdir: str) -> Command:

@@ -473,8 +473,8 @@ def _spec(
         raise InvalidInput("shared: the actors of a process would share its GPUs; leave it out")
 
     # A child may differ from its parent in its variables, secrets and key, so the spec has them apart from the rest.
-    shared = msgspec.structs.replace(surroundings_of(task), env={}, credential=False)
-    shared = msgspec.structs.replace(shared, secrets=tuple(task.secret_env.values()))
+    command = surroundings_of(task)
+    shared = msgspec.structs.replace(command, env={}, credential=False, secrets=tuple(task.secret_env.values()))
     return Spec(
         class_name=kind.__qualname__,
         arguments=arguments,
@@ -488,7 +488,7 @@ def _spec(
         shared=options.get("shared", False),
         lane_ports=None if ports is None else (ports[0], ports[-1]),
         owner=owner,
-        env=task.env,
+        env=command.env,
         secrets=task.secrets,
         credential=task.credential,
         surroundings=shared,

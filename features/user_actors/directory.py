@@ -371,6 +371,8 @@ class Directory:
             raise InvalidInput(f"credential: a child has only its parent's rights; spawn {parent.name} with it")
         if not set(order.spec.secrets) <= set(parent.spec.secrets):
             raise InvalidInput(f"secrets: a child has only its parent's secrets; spawn {parent.name} with them")
+        if any(use.variable in order.spec.env for use in parent.spec.surroundings.secret_uses):
+            raise InvalidInput(f"env: a child inherits the secret_env of {parent.name}; choose other names")
 
         description, image, requirements = self.environment_of(parent)
         spec = msgspec.structs.replace(

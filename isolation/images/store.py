@@ -272,6 +272,8 @@ class ImageStore:
 
     def add_name(self, image: StoredImage, reference: str) -> None:
         """Let `find` return a stored image for this name too. Raises ImageError."""
+        if self._read(self._name_path(reference), _Name) == _Name(reference, image.image_id):
+            return
         try:
             with self._staging() as staging:
                 self._commit_image(image, reference, staging)
@@ -611,18 +613,12 @@ def provide(
     if reference.is_on_disk:
         source = disk_source(reference, rules, str(scratch) if scratch else None, sandbox)
         return store.add(source, name, origin=reference.path)
-    found = find_pulled(store, spec, login)
-    if found is not None:
-        return found
-    if spec.pull == "never":
-        raise ImageError(f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
-    image = store.add(
-        RegistrySource(reference, registries, login=login),
-        name,
-        fingerprint(login),
-        reference.registry,
-        LAYERS_AT_A_TIME,
-    )
+    image = find_pulled(store, spec, login)
+    if image is None:
+        if spec.pull == "never":
+            raise ImageError(f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
+        registry = RegistrySource(reference, registries, login=login)
+        image = store.add(registry, name, fingerprint(login), reference.registry, LAYERS_AT_A_TIME)
     if reference.digest and reference.tagged_name:  # while the registry is away, a new job can name only the tag
         store.add_name(image, reference.tagged_name + fingerprint(login))
     return image

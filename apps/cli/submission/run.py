@@ -98,7 +98,10 @@ class _SavedFile:
 
     def begin(self, earlier: _SavedFile | None, receipt: str) -> None:
         """Empty the file. The `earlier` attempt, whose output may still arrive, moves to another. Raises OSError."""
-        if earlier is not None and not earlier.is_pipe:
+        if earlier is not None and earlier.is_pipe:
+            self.is_pipe = True
+            return
+        if earlier is not None:
             earlier.path = self.path.with_name(earlier_name(self.path.name, receipt))
             if self.path.is_file() and self.path.stat().st_size:
                 self.path.replace(earlier.path)
@@ -107,6 +110,8 @@ class _SavedFile:
                 earlier.path.unlink(missing_ok=True)  # another run has left it
 
         self.path.parent.mkdir(parents=True, exist_ok=True)
+        if self.path.is_fifo():  # held until we exit, or its reader would see an end after each piece
+            os.open(self.path, os.O_WRONLY)
         self.path.write_bytes(b"")
         self.is_pipe = self.path.is_symlink() or not self.path.is_file()
 

@@ -514,9 +514,10 @@ def _add_keys(group: dict[str, Any], texts: list[str]) -> None:
 
         outer, _, name = path.strip().rpartition(".")
         table = group.setdefault(outer, {}) if outer else group
-        if not isinstance(table, dict) or name in table:
+        if not isinstance(table, dict) or name in table or path in ("role", "priority", "preemptible", "notify"):
             raise BadParameter(f"--key {path}: is set twice, or has an option of its own; use that, see --help")
-        table[name] = value
+        is_text = outer in ("env", "secret_env") or name == "umask"
+        table[name] = written if is_text and not isinstance(value, str) else value
 
 
 def _gpu_keys(text: str) -> dict[str, Any]:
@@ -565,7 +566,7 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
 def without_spec_location(error: InvalidInput, batch: dict[str, Any], word: str) -> InvalidInput:
     """Replace the spec location in the error with the option, or else `word`: the user wrote no keys."""
     name = batch["task"][0]["name"]
-    text = str(error).replace(f"task[0] ({name})", word)
+    text = str(error).replace(f"task[0] ({name})", word).removeprefix("task[0].")
     others = {key: key for key in ("array", "shell", "stdout", "stderr", "stop_signal", "gpu_mem")} | {
         "output_file": "output_files",
         "gpus": "gpu_model",

@@ -19,6 +19,10 @@ problems: list[str] = []
 def enter(module: str) -> None:
     """Replace this process by `module` in the environment that its argument describes (see `describe_environment`).
     Returns if this interpreter is the one to use, or after adding to `problems`."""
+    sandbox = os.environ.get("MESOS_SANDBOX", ".")
+    if not Path.cwd().samefile(sandbox):  # an image starts in its own directory, which often has the user's code
+        _add_to_path([str(Path.cwd())])
+        os.chdir(sandbox)
     if len(sys.argv) < 2:
         return
     description = sys.argv.pop()
@@ -36,12 +40,12 @@ def enter(module: str) -> None:
         elif is_this_interpreter(python):
             return
         elif "files" not in wanted:
-            if os.spawnvp(os.P_WAIT, python, [python, "-c", "import mesos_actor"]):
+            if os.spawnvp(os.P_WAIT, python, [python, "-P", "-c", "import mesos_actor"]):
                 raise OSError("it is missing, or lacks mesos-actor")
         elif any(fingerprint(path) != seen for path, seen in wanted["files"].items()):
             return
         if python != sys.executable:
-            os.execvp(python, [python, "-m", module])
+            os.execvp(python, [python, "-P", "-m", module])
     except OSError as error:
         problems.append(
             f"no environment of Python {python} on {os.uname().nodename}: {error}; check python= and packages="
@@ -51,7 +55,10 @@ def enter(module: str) -> None:
 def _add_package_folders(records: dict[str, str]) -> None:
     """Put the program's folders of installed packages on the path, if this host has the very same. `records` maps a
     RECORD file of each folder to its fingerprint."""
-    folders = [str(Path(path).parents[1]) for path, seen in records.items() if seen and fingerprint(path) == seen]
+    _add_to_path([str(Path(path).parents[1]) for path, seen in records.items() if seen and fingerprint(path) == seen])
+
+
+def _add_to_path(folders: list[str]) -> None:
     if folders:
         sys.path[:0] = folders
         os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [*folders, os.environ.get("PYTHONPATH")]))

@@ -48,7 +48,7 @@ from .futures import TERMINATION_GRACE_S, CallFuture, Calls
 from .module_store import StoredModules, send_in_thread
 from .pickling import FunctionCache, PickleCall, apply_to_chunk, pickled_initializer, put
 from .results import RemoteError, RemoteTraceback, WorkerLost
-from .wire import WorkerSettings
+from .wire import BEGUN, RESULTS, WorkerSettings
 
 __all__ = ["CallFuture", "ClusterExecutor", "RemoteError", "RemoteTraceback", "WorkerLost"]
 
@@ -151,6 +151,8 @@ class ClusterExecutor(Executor):
         cluster = Connection(masters, key_dir, insecure, TIMEOUT_S)
         job = ProgramJob(cluster, CALLS, {"mem": LEAST_DEFAULT_MEM_MB} | given, log)
         (task,) = job.spec.task
+        if task.workdir and (Path(given["workdir"], BEGUN).exists() or Path(given["workdir"], RESULTS).is_file()):
+            raise InvalidInput(f"workdir: a worker needs the file names {BEGUN!r} and {RESULTS!r}; rename your file")
         surroundings = surroundings_of(task)
         command = describe_environment(packages, python, surroundings.image).command(WORKER_MODULE, surroundings)
         if first_call and first_call.needs_credential:

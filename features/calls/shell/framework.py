@@ -22,7 +22,7 @@ from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.flow import PATIENCE_S, PIECE_BYTES
 from ....protocol.ids import AgentId, ExecutorId, FrameworkId, Role, id_number
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
-from ....protocol.messages.clients import Needs, QueryResult
+from ....protocol.messages.clients import Needs, QueryResult, TimeRequest
 from ....protocol.messages.containers import FileData
 from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
@@ -262,6 +262,7 @@ class CallableFramework(Framework):
         self.constraints: Sequence[Constraint] = ()
         #: The time limit of each task; 0: the operator's default, if there is one.
         self.limit_ms = 0
+        self.default_limit_ms = 0
         self.grace_ms = DEFAULT_KILL_GRACE_MS
         self.submitter = submitter
         self.retries = retries
@@ -432,6 +433,7 @@ class CallableFramework(Framework):
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.tell_id(framework_id)
+        self.query(TimeRequest.QUERY, TimeRequest(self.waits.needs(), None).match(), TimeRequest.QUERY)
         self._memory.ask_again()
         self._ask_about_memory()
         if self.modules is not None:
@@ -777,13 +779,13 @@ class CallableFramework(Framework):
     def on_rows(self, result: QueryResult) -> None:
         if result.operation_id.startswith(MEMORY_SHARE):
             self._apply_memory(result)
-            return
-        if result.operation_id != POOLS:
+        elif result.operation_id == TimeRequest.QUERY:
+            self.default_limit_ms = json.loads(result.rows[0])["time_limit_ms"] if result.rows else 0
+        elif result.operation_id == POOLS:
+            self.waits.has_pools = bool(result.rows)
+            self._declare_demand()
+        else:
             self.waits.on_fit(result)
-            return
-
-        self.waits.has_pools = bool(result.rows)
-        self._declare_demand()
 
     def _declare_demand(self) -> None:
         free_slots = self.max_workers - len(self.launched) - self.lane_tasks.count()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import OrderedDict
 from itertools import islice
 from typing import Protocol
@@ -48,6 +49,7 @@ class Scheduler(Protocol):
     waiting: OrderedDict[int, Call]
     submitter: Submitter
     limit_ms: int
+    default_limit_ms: int
 
     def fetch(self, call: Call, worker: Worker | None, status: Status) -> None: ...
     def lose(self, call: Call, status: Status) -> None: ...
@@ -255,6 +257,9 @@ class LaneTasks:
             self._borrowed_calls = self._borrower.calls
             if self.lent is not None:
                 self.lent.quiet_ticks = 0
+
+        # Without a master no lane task can be replaced, so each goes on. But a late call must keep most of its time.
+        spare_s = (self._scheduler.limit_ms or self._scheduler.default_limit_ms or math.inf) / 1_000 / 10
         for lane_task in self.live.values():
             lane_task.age_ticks += 1
             lane_task.quiet_ticks += 1
@@ -265,8 +270,7 @@ class LaneTasks:
                 self.close(lane_task)
             elif expired and lane_task.status is None:
                 self.imminent.pop(lane_task.task_id, None)
-            elif expired and (self._framework.connected or self._scheduler.limit_ms):
-                # Without a master no lane task could replace this one, but a late call must not get less time.
+            elif expired and (self._framework.connected or lane_task.age_ticks * TICK_S > spare_s):
                 self.close(lane_task)
             if lane_task.window and lane_task.quiet_ticks % POLL_TICKS == POLL_TICKS // 2:
                 self._links.send(lane_task.worker, lane_task.poll())

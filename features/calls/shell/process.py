@@ -95,6 +95,7 @@ def serve(connection: Connection) -> None:
     """Run calls until the worker has no more."""
     setup = msgspec.msgpack.decode(connection.recv_bytes(), type=Setup)
     sandbox = Path(setup.sandbox)
+    sys.path.append(setup.sandbox)  # for the modules of a workdir
     with contextlib.suppress(OSError):  # the worker tells the submitter
         os.chdir(setup.settings.cwd)
     begun = os.open(sandbox / wire.BEGUN, os.O_WRONLY)

@@ -256,7 +256,7 @@ class CallProcess:
             number = theirs.fileno()
             # Use a new process group, so that a call's children are terminated with it.
             self._process = subprocess.Popen(
-                [sys.executable, "-m", "mesos_actor.features.calls.shell.process", str(number)],
+                [sys.executable, "-P", "-m", "mesos_actor.features.calls.shell.process", str(number)],
                 stdin=subprocess.DEVNULL,
                 pass_fds=[number],
                 process_group=0,

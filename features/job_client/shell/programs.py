@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from ....actors.framework import Framework
@@ -38,8 +39,16 @@ class ProgramJob:
         written = {"failover_timeout": FAILOVER_TIMEOUT_S} | batch_of("job", {**options, **STAND_IN})
         self._pins = ImagePins(cluster, written.get("role", "*"))
 
-        data, self.spec = self._admit(with_local_files(written))
+        self._unsent = with_local_files(written)
+        (task,) = self._unsent["task"]
+        if isinstance(task.get("workdir"), str) and task["workdir"]:  # the program may change its directory
+            task["workdir"] = str(Path(task["workdir"]).absolute())
+        self.send()
         self.failover_timeout_s = duration_ms(self.spec.failover_timeout, "failover_timeout") / 1_000
+
+    def send(self) -> None:
+        """Admit the job, with its folders as they are now. A second call keeps the pinned images."""
+        data, self.spec = self._admit(self._unsent)
         self.defaults: dict[str, Any] = data["task"][0]
         """The admitted keys that every task has, unless it has its own."""
 

@@ -442,7 +442,12 @@ class BatchState(BatchOrder):
         files = task.command.output_files
         if self.spec.output_marker:
             files = output_files(
-                spec.stdout, spec.stderr, self.spec.output_marker, values, is_repeated=record.restarts > 0
+                spec.stdout,
+                spec.stderr,
+                self.spec.output_marker,
+                values,
+                record.failures,
+                is_repeated=record.restarts > 0,
             )
             results += (stream for file in files for stream in file.streams)
         return replace(task, command=replace(task.command, output_files=files, results=tuple(results)))

@@ -262,8 +262,9 @@ def with_options(defaults: Mapping[str, Any], own: Mapping[str, Any]) -> dict[st
     """Return a task's keys: its `own` in place of the `defaults`, except that variables and files are added."""
     keys = {**defaults, **own}
     for key in defaults.keys() & own.keys():
-        if key in ("env", "secret_env") and isinstance(own[key], dict):
-            keys[key] = defaults[key] | own[key]
+        if key in ("env", "secret_env", "container") and isinstance(own[key], dict):
+            has_own_image = key == "container" and "image" in own[key]  # whose registry must not get another's login
+            keys[key] = own[key] if has_own_image else defaults[key] | own[key]
         elif key in ("uris", "files", "secrets") and isinstance(own[key], list):
             keys[key] = defaults[key] + [item for item in own[key] if item not in defaults[key]]
     return keys

@@ -86,8 +86,8 @@ class Cluster(ThreadedCluster):
         log: Log | None = None,
         **options: Unpack[JobOptions],
     ) -> None:
-        self._options: dict[str, Any] = DEFAULTS | as_parsed(options)
-        role = self._options.get("role", "*")
+        given: dict[str, Any] = DEFAULTS | as_parsed(options)
+        role = given.get("role", "*")
         self._namespace = NamespaceSpec(checked_name("namespace", namespace), role)
         super().__init__(timeout_s, log, role)
         self._masters, self._keys = credentials(masters, key_dir, insecure, self._log)
@@ -95,8 +95,9 @@ class Cluster(ThreadedCluster):
         self._connection = Connection(named, key_dir, insecure, timeout_s)
 
         self._python = python
-        self._packages = self._options.pop("packages", None)  # a worker builds its environment itself
-        self._admit_job()
+        self._packages = given.pop("packages", None)  # a worker builds its environment itself
+        self._job = ProgramJob(self._connection, ACTORS, given, self._log)
+        self._admitted_s = time.time()
         self._environment = describe_environment(self._packages, python, surroundings_of(self._job.spec.task[0]).image)
         self._failover_timeout_s = self._job.failover_timeout_s
 
@@ -140,14 +141,11 @@ class Cluster(ThreadedCluster):
     def _end_thread(self) -> None:
         self._callbacks.post(StopRequest())
 
-    def _admit_job(self) -> None:
-        self._job = ProgramJob(self._connection, ACTORS, self._options, self._log)
-        self._admitted_s = time.time()
-
     def _admit(self, keys: dict[str, Any]) -> tuple[TaskSpec, Environment]:
         self._check_open()
         if self._job.spec.task[0].workdirs() and abs(time.time() - self._admitted_s) > RENEW_S:
-            self._admit_job()  # the masters drop a folder that no actor uses
+            self._job.send()  # the masters drop a folder that no actor uses
+            self._admitted_s = time.time()
 
         packages = keys.pop("packages", self._packages)
         task = self._job.admit_task(keys)

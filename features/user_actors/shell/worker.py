@@ -82,6 +82,7 @@ class WorkerPlatform(ThreadPlatform):
         routes = Routes(tuple(map(Address, masters)), word)
         self._links = WorkerLinks(lambda frame: post(lambda worker: worker.on_reply(frame)), self.log, routes)
         self._sandbox = Path.cwd()
+        sys.path.append(str(self._sandbox))  # for the modules of a workdir
         self._output = OutputTail(self._sandbox)
         self._cwd = b""
         self.send = self._links.send

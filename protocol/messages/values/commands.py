@@ -69,7 +69,7 @@ class OutputFile(Value, frozen=True):
     receipt: Text
     """The name of an empty file that is created in the marker if the output is redirected."""
     series: Text = ""
-    """Always empty. It only keeps its place in the records of 0.5.0, whose attempts continued each other's files."""
+    """For a launcher of 0.5.0, which cannot set a file aside: attempts with one series continue the same file."""
     array_patterns: tuple[Text, Text, Text] | None = None
     """`name`, `receipt` and `series` for the copies in an array, with `%a` or `%4a` for the index and `%%` for `%`."""
     earlier_name: Text = ""

@@ -40,6 +40,7 @@ Every entrance takes the same steps, which together are called **admission**:
 A `Commands` or a `Cluster` is one job with many tasks. Give the job's keys, such as `role`, to the constructor, and
 also a `workdir` and files above 256 KiB. Any other key of the constructor is a default for `start` or `spawn`.
 A task's own key replaces that default, except that `env`, `secret_env`, `secrets` and `uris` are added together.
+So are the keys of `container`, unless the task names an image of its own.
 
 ## Keys that an entrance refuses
 

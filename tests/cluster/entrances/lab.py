@@ -71,6 +71,7 @@ class Lab:
     def _write_files(self) -> None:
         (self.cluster.directory / "code/inner").mkdir(parents=True)
         self.cluster.write_file("code/inner/model", "weights")
+        self.cluster.write_file("code/queue.py", "raise ImportError('a worker must not import this')")
         self.cluster.write_file("words", "pear")
         self.cluster.write_file("settings.env", "FROM_FILE=read")
         self.cluster.write_file("night.sh", "#SBATCH -c 4")
@@ -283,7 +284,7 @@ def _jobs(trial: Trial, line: Program, keys: Keys) -> None:
 def _commands(trial: Trial, line: Program, keys: Keys) -> None:
     of_job, of_task = _split(keys, "workdir")
     commands = trial.cleanup.enter_context(mesos_actor.Commands(name=trial.name, **trial.lab.access, **of_job))
-    if "start_timeout" in keys:
+    if keys.keys() & {"start_timeout", "placement"}:
         commands.start_gang([line, line], **of_task)
     else:
         done = commands.start(line, **of_task).done

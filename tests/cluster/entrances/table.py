@@ -127,7 +127,7 @@ SCENES = {
             holds("custom_resources", {"licence": 1}, "licence", 1),
             prints("ports", 2, "echo ${PORT1:+two}", "two"),
             prints("rlimits", {"nofile": 999}, "ulimit -n", "999"),
-            prints("env", {"MODE": "a b"}, "echo $MODE", "a b"),
+            prints("env", {"MODE": 'a {{ "{{" }} b }}'}, "echo $MODE", "a {{ b }}"),
             prints("env_file", "settings.env", "echo $FROM_FILE", "read"),
             prints("secret_env", {"TOKEN": "token"}, "echo $TOKEN", "sesame"),
             prints("credential", True, '"$MESOS_ACTOR_PYTHON" -m mesos_actor jobs >/dev/null; echo $?', "0"),
@@ -252,6 +252,12 @@ SCENES = {
     ),
     "spread": Scene(
         [prints("instances", 2, "echo $MESOS_ACTOR_INDEX", "0", "1"), Row("placement", "spread", hosts, ["h1", "h2"])]
+    ),
+    "pack": Scene(
+        [
+            Row("placement", "pack", lambda trial: hosts(trial) in (["h1", "h1"], ["h2", "h2"])),
+            prints("instances", 2, "echo $MESOS_ACTOR_INDEX", "0", "1"),
+        ]
     ),
     "each": Scene(
         [

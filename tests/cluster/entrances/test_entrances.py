@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 import tempfile
 from collections.abc import Iterator
@@ -13,8 +14,12 @@ import pytest
 from mesos_actor import ClusterExecutor, InvalidInput
 from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK
 from mesos_actor.features.commands.instances import MAX_FOLLOWED
+from mesos_actor.features.job_client.shell.programs import ProgramJob
+from mesos_actor.features.jobs.specs.entrances import ACTORS
 from mesos_actor.features.jobs.specs.options import RENAMED
+from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import read_process
+from mesos_actor.runtime.logs import MemoryLog
 from tests.cluster.entrances.lab import WAYS, Keys, Lab, Trial
 from tests.cluster.entrances.table import SCENES, WAIT, Row
 from tests.cluster.members import can_have_members
@@ -116,12 +121,12 @@ def read_in_image(lab: Lab, way: str) -> list[str]:
 def test_the_newest_push_runs_and_still_starts_when_its_registry_is_away(
     lab: Lab, way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for version in (f"old-{way}", f"new-{way}"):
+    for version in (f"good-{way}", f"withdrawn-{way}", f"good-{way}"):
         lab.push(version)
         assert read_in_image(lab, way) == [f"{version} faces sesame"]
 
     monkeypatch.setattr(lab.registry, "answer", lambda handler: handler.tell(503))
-    assert read_in_image(lab, way) == [f"new-{way} faces sesame"]
+    assert read_in_image(lab, way) == [f"good-{way} faces sesame"]
 
 
 @pytest.mark.parametrize("way", [way for way in WAYS if way not in ("service", "actors")])
@@ -150,6 +155,24 @@ def test_sbatch_lines_are_never_ignored_in_silence(lab: Lab, way: str) -> None:
         else:
             with pytest.raises(InvalidInput, match="has #SBATCH lines"):
                 WAYS[way].start(trial, "sh night.sh", {"uris": ["night.sh"]})
+
+
+def test_a_program_that_has_changed_its_directory_sends_the_same_folder_again(lab: Lab) -> None:
+    with contextlib.chdir(lab.cluster.directory):
+        job = ProgramJob(Connection(**lab.access, timeout_s=PATIENCE_S), ACTORS, {"workdir": "code"}, MemoryLog())
+    before = job.spec
+
+    job.send()
+
+    assert job.spec == before
+
+
+def test_a_named_pipe_gets_the_output_of_run(lab: Lab, tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    reader = lab.cluster.spawn_program("reader", ["cat", str(tmp_path / "pipe")], None)
+
+    assert lab.cluster.spawn_cli("run", "--stdout", str(tmp_path / "pipe"), "--", "echo", "hi").ended().status == 0
+    assert reader.ended().out == "hi\n"
 
 
 # -- the fast paths, with all that a member's real launch has -------------------------------------------------------

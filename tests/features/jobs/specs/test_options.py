@@ -52,3 +52,10 @@ def test_a_tasks_own_keys_replace_the_defaults_but_add_variables_and_files() -> 
     own = {"cpus": 1, "env": {"B": "2"}, "secrets": ["a", "b"]}
 
     assert with_options(defaults, own) == {"cpus": 1, "mem": 64, "env": {"A": "1", "B": "2"}, "secrets": ["a", "b"]}
+
+
+def test_a_task_stays_in_the_default_image_and_another_image_gets_no_login() -> None:
+    defaults = {"container": {"image": "private", "pull_secret": "login"}}
+
+    assert with_options(defaults, {"container": {"network": "none"}})["container"]["image"] == "private"
+    assert with_options(defaults, {"container": {"image": "other"}})["container"] == {"image": "other"}

@@ -15,6 +15,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, overload
 
+from msgspec.structs import replace
+
 from ..actors.leader_search import LeaderSearch
 from ..protocol.backoff import Backoff
 from ..protocol.durations import rounded_up
@@ -204,15 +206,9 @@ class Client:
                 reading.text = f"reading {what}: {len(rows):,} so far"
         return rows
 
-    async def pages(self, what: str, match: Match = None, after: str = "") -> AsyncIterator[list[Any]]:
+    def pages(self, what: str, match: Match = None, after: str = "") -> AsyncIterator[list[Any]]:
         """Like `query`, but yields the rows page by page."""
-        count = 0
-        while count < MAX_ROWS:
-            page, after = await self.page(Query(operation_id=new_id(), what=what, match=match or {}, after=after))
-            yield page
-            count += len(page)
-            if not after:
-                break
+        return read_pages(self, Query(new_id(), what, match or {}, after), MAX_ROWS)
 
     async def page(self, query: Query | QueryHistory) -> tuple[list[Any], str]:
         """Fetch one page, and the cursor of the next, which is empty at the end. Raises Unavailable, InvalidInput."""
@@ -427,3 +423,16 @@ def refusal_error(reason: str, text: str) -> MesosActorError:
         return Unavailable(text or reason)
     kind = NotFound if reason in ("removed", "gone") or reason.startswith("unknown-") else InvalidInput
     return kind(text or reason)
+
+
+async def read_pages(client: Client, query: Query | QueryHistory, most: int = 0) -> AsyncIterator[list[Any]]:
+    """Yield a query's first `most` rows (0: all), page by page. Raises Unavailable, InvalidInput."""
+    count = 0
+    after = query.after
+    while True:
+        limit = min(query.limit, most - count) if most else query.limit
+        rows, after = await client.page(replace(query, operation_id=new_id(), after=after, limit=limit))
+        yield rows
+        count += len(rows)
+        if not after or 0 < most <= count:
+            return

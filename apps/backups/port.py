@@ -60,9 +60,6 @@ class BackupPort:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         """This port takes no requests. A master that has just stopped leading refuses a report, which does no harm."""
 
-    def on_flush(self) -> None:
-        pass
-
     def close(self) -> None:
         self._is_closed = True
         if self._child is not None:

@@ -7,7 +7,7 @@ import contextlib
 import os
 import signal
 import socket
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
@@ -63,7 +63,21 @@ def exec_command(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Run a command in a running task's container, as the task's user, and exit with the command's status."""
-    raise SystemExit(cluster.call(lambda client: run_session(client, task, job, command, interactive, tty, raw)))
+    is_typed = tty and interactive and os.isatty(0)
+    env = {"TERM": os.environ.get("TERM", "xterm")} if tty else {}
+    program = Command(tuple(command), env=env, input=interactive)
+
+    async def run(client: Client) -> int:
+        found = await find_task(client, task, job, must_run=True)
+        # Another principal's output is escaped on a terminal, unless the user types into the command's own terminal.
+        async with _opened(client, found, raw or is_typed) as session:
+            terminal = window() if tty else None
+            start = StartExec(new_id(), session.name, found["container_id"], program, terminal, keeps_detached=True)
+            await session.ask(start, client.timeout_s)
+            with raw_terminal() if is_typed else contextlib.nullcontext():
+                return await session.run(interactive)
+
+    raise SystemExit(cluster.call(run))
 
 
 def attach_command(
@@ -224,35 +238,12 @@ def signal_command(
     cluster.call(send)
 
 
-async def run_session(
-    client: Client,
-    task_id: str,
-    job: str,
-    argv: Sequence[str],
-    interactive: bool,
-    has_terminal: bool,
-    is_raw: bool,
-) -> int:
-    """Run `argv` in the task's container, and return its exit status as a shell would. Another principal's output is
-    escaped on a terminal, unless `is_raw` or the user types into the command's own terminal.
+async def attach(client: Client, task_id: str, job: str, interactive: bool, is_raw: bool) -> int:
+    """Follow the task's own streams. Returns its exit status, 0 after the detach keys, or 128 + N after signal N to
+    this process. Escapes like `exec`.
 
     Raises NotFound if the task does not run, Unavailable if its agent does not answer, MesosActorError for a refusal.
     """
-    task = await find_task(client, task_id, job, must_run=True)
-    is_typed = has_terminal and interactive and os.isatty(0)
-    env = {"TERM": os.environ.get("TERM", "xterm")} if has_terminal else {}
-    command = Command(tuple(argv), env=env, input=interactive)
-    async with _opened(client, task, is_raw or is_typed) as session:
-        terminal = window() if has_terminal else None
-        start = StartExec(new_id(), session.name, task["container_id"], command, terminal, keeps_detached=True)
-        await session.ask(start, client.timeout_s)
-        with raw_terminal() if is_typed else contextlib.nullcontext():
-            return await session.run(interactive)
-
-
-async def attach(client: Client, task_id: str, job: str, interactive: bool, is_raw: bool) -> int:
-    """Follow the task's own streams. Returns its exit status, 0 after the detach keys, or 128 + N after signal N to
-    this process. Escapes and raises like `run_session`."""
     task = await find_task(client, task_id, job, must_run=True)
     is_typed = interactive and os.isatty(0)
     async with _opened(client, task, is_raw or is_typed) as session:
@@ -272,7 +263,7 @@ async def attach(client: Client, task_id: str, job: str, interactive: bool, is_r
 
 async def type_into(client: Client, task: TaskRow, shown: Filter) -> None:
     """Pass keys and window sizes to the task's terminal, and all its output to `shown`, until the task ends. Raises
-    like `run_session`."""
+    like `attach`."""
     session = ExecSession(client, agent_of(task), shown)
     start = AttachContainer(new_id(), session.name, task["container_id"], input=True, from_start=True)
     with loop_signals([signal.SIGWINCH], session.signals.put_nowait):

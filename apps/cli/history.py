@@ -8,16 +8,14 @@ from datetime import UTC, datetime
 from typing import Annotated, Any
 
 import msgspec
-from msgspec.structs import replace
 from typer import Argument, Option
 
 from ...features.history.shell.spans import STEPS, spans, trace_id
 from ...features.jobs.shell.names import find_task, id_if_number
 from ...protocol.errors import InvalidInput, NotFound
 from ...protocol.ids import id_number
-from ...protocol.messages.clients import MAX_PAGE
 from ...protocol.messages.history import QueryHistory, TaskHistory
-from ...runtime.client import Client
+from ...runtime.client import Client, read_pages
 from ...runtime.connection import Connection, new_id
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity, duration, number, printable, size
@@ -246,15 +244,11 @@ def read_history(cluster: Connection, query: QueryHistory, most: int, take: Call
 
     async def read(client: Client) -> bool:
         count = 0
-        after = ""
-        while True:
-            page_rows = min(MAX_PAGE, most + 1 - count) if most else MAX_PAGE
-            rows, after = await client.page(replace(query, operation_id=new_id(), after=after, limit=page_rows))
+        async for rows in read_pages(client, query, most and most + 1):
             take(rows[: most - count] if most else rows)
             count += len(rows)
-            if 0 < most < count or not after:
-                return 0 < most < count
             shown.text = f"reading the history: {count:,} rows so far"
+        return 0 < most < count
 
     with activity("reading the history") as shown:
         return cluster.ask(read)

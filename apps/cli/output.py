@@ -18,6 +18,8 @@ from ..terminal.table import Row as Row
 from ..terminal.table import table_lines as table_lines
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from ...protocol.rows.jobs import Applied
 
 
@@ -50,6 +52,14 @@ def fail(text: str, status: int = 1) -> NoReturn:
     """Print one line on standard error and exit."""
     note(f"mesos-actor: {' '.join(text.split())}")
     raise SystemExit(status)
+
+
+def write_file(path: Path, text: str, where: str) -> None:
+    """Write a file that the user has asked for, or exit with an error that begins with `where`."""
+    try:
+        path.write_text(text, encoding="utf-8")
+    except OSError as error:
+        fail(f"{where}: cannot be written: {error.strerror}")
 
 
 def note(text: str) -> None:

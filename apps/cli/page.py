@@ -47,11 +47,8 @@ def page(
         note("Open this address in a browser. Ctrl-C stops the page.")
 
     cluster.call(lambda client: client.leader())  # for its advice if none answers
-    asyncio.run(
-        serve(
-            *credentials(cluster.masters, cluster.key_dir, cluster.insecure), port, cluster.timeout_s, show, read_only
-        )
-    )
+    masters, keys = credentials(cluster.masters, cluster.key_dir, cluster.insecure)
+    asyncio.run(serve(masters, keys, port, cluster.timeout_s, show, read_only))
 
 
 def _print_link(cluster: Connection) -> None:

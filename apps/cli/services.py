@@ -105,18 +105,15 @@ def list_services(cluster: Connection = CLUSTER, as_json: AsJson = False) -> Non
 
 
 def _notes(row: Row) -> list[str]:
-    reasons = filter(None, (copy.get("given_up") for copy in row["copies"]))
+    name = row["name"]
     stranded = row.get("stranded", ())
-    return [
-        *(
-            f"{row['name']}: {copy} has nowhere to go, and runs until the drain's deadline at least"
-            for copy in stranded
-        ),
-        *filter(None, [rollback_text(row)]),
-        *(f"{row['name']}: {text}" for text in row.get("oversized", ())),
-        *(f"{row['name']}: {reason}, and apply the service anew" for reason in reasons),
-        *filter(None, [why_blocked(row)]),
-    ]
+    notes = [f"{name}: {copy} has nowhere to go, and runs until the drain's deadline at least" for copy in stranded]
+    notes.append(rollback_text(row))
+    notes += [f"{name}: {text}" for text in row.get("oversized", ())]
+    reasons = filter(None, (copy.get("given_up") for copy in row["copies"]))
+    notes += [f"{name}: {reason}, and apply the service anew" for reason in reasons]
+    notes.append(why_blocked(row))
+    return list(filter(None, notes))
 
 
 def _is_readable(row: Row) -> bool:
@@ -127,7 +124,7 @@ def _is_readable(row: Row) -> bool:
             column.cell(row)
     except (ArithmeticError, AttributeError, LookupError, TypeError):
         return False
-    return "name" in row
+    return True
 
 
 def _ready(row: Row) -> str:

@@ -25,7 +25,7 @@ from ...simulation.runs.shrink import LIMIT_S
 from ...simulation.runs.story import tell_story
 from ...simulation.runs.trial import Machine, Trial, TrialRun
 from .options import number_option, seconds_option
-from .output import fail, note
+from .output import note, write_file
 from .simulate_files import simulate_files
 
 TOLD_EVERY_S = 5.0
@@ -161,7 +161,7 @@ class _ProgressNotes:
 
 def _search(seeds: range, jobs: int, keep_going: bool, reach: Path | None) -> Seen:
     if reach is not None:
-        _write_reach(reach, "")  # a wrong path should not show only after a long search
+        write_file(reach, "", f"--reach {reach}")  # a wrong path should not show only after a long search
     notes = _ProgressNotes()
     told_seeds: set[int] = set()
 
@@ -181,16 +181,9 @@ def _search(seeds: range, jobs: int, keep_going: bool, reach: Path | None) -> Se
     if reach is not None:
         functions = measure_functions(seen.lines)
         print(f"\n{format_shares(functions)}")
-        _write_reach(reach, format_missed(functions))
+        write_file(reach, format_missed(functions), f"--reach {reach}")
         print(f"the lines that no run has reached are listed in {reach}\n")
     return seen
-
-
-def _write_reach(file: Path, text: str) -> None:
-    try:
-        file.write_text(text)
-    except OSError as error:
-        fail(f"--reach {file}: cannot be written: {error.strerror}")
 
 
 def _print_failures(seen: Seen) -> None:
@@ -311,10 +304,7 @@ def _show(run: TrialRun, trial: Trial, mermaid: bool, svg: Path | None, quiet: b
     if mermaid:
         print(diagram.mermaid(told), end="")
     if svg is not None:
-        try:
-            svg.write_text(diagram.svg(told))
-        except OSError as error:
-            fail(f"--svg {svg}: cannot be written: {error.strerror}")
+        write_file(svg, diagram.svg(told), f"--svg {svg}")
         note(f"{svg}: {len(told)} events")
     is_told = not (mermaid or svg is not None or quiet)
     if is_told and isinstance(run.error, BrokenPromise):

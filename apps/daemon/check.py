@@ -139,11 +139,10 @@ def _isolation(config: StartConfig, part: ProcessRole) -> Said:
     choice = isolation_of(config, part.role == "both")
     for name in config.containerizers:
         find(name)
-    yield (
-        ("warning", f"tasks get no limits or containers, because {choice.cause}")
-        if choice.warning
-        else ("ok", choice.name)
-    )
+    if choice.warning:
+        yield "warning", f"tasks get no limits or containers, because {choice.cause}"
+    else:
+        yield "ok", choice.name
 
 
 def _disk_image(config: StartConfig, part: ProcessRole) -> Said:

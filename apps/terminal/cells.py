@@ -52,9 +52,9 @@ def age(us: int) -> str:
     return duration(time.time() - us / 1_000_000) if us else "-"
 
 
-def size(count: float) -> str:
-    """Return bytes with a unit: `3.1 MiB`."""
-    return Quantity(size_text(count), count)
+def size(count: float | None) -> str:
+    """Return bytes with a unit: `3.1 MiB`. None is empty."""
+    return "" if count is None else Quantity(size_text(count), count)
 
 
 def number(value: float) -> str:

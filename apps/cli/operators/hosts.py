@@ -234,9 +234,8 @@ def schedule(
         unix_time_s(start, "--start") * 1_000_000_000,
         duration_ms(duration, "--duration") * 1_000_000 if duration else None,
     )
-    windows = (
-        MaintenanceWindow(tuple(MachineId(ip=host) if is_ip(host) else MachineId(host) for host in hosts), period),
-    )
+    machines = tuple(MachineId(ip=host) if is_ip(host) else MachineId(host) for host in hosts)
+    windows = (MaintenanceWindow(machines, period),)
     check_maintenance(Maintenance(windows))
     cluster.order(ChangeMaintenance(new_id(), "add", windows))
     print(f"{', '.join(hosts)}: maintenance from {local_time(period.start_ns // 1_000)}")

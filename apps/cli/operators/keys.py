@@ -263,21 +263,19 @@ def revoke_in_cluster(cluster: SecureConnection, name: str, *, spares_hosts: boo
         cluster.order(RevokeKeys(new_id(), name, spares_hosts))
 
     files = [row for row in in_files if not _ban(cluster, row)]
-    if not files:
-        print(f"{name} is revoked. Jobs and tasks go on until you cancel them")
-        if any(name in rule.get("members", ()) for rule in table["rules"]):
-            print(
-                f"before colleagues can take over services and cron jobs, remove {name} from the team: "
-                f"mesos-actor team remove {name}"
-            )
-        if guests := sorted(
-            {row["name"] for row in known if row.get("invited_by") == name and row["source"] in ("joined", "made")}
-            - {name}
-        ):
-            print(f"{name} has invited others, whose keys stay valid: {', '.join(guests)}")
     if files:
         file = " and ".join(sorted(f"authorized/{row['name']}{SUFFIXES[row['kind']]}" for row in files))
         fail(f"a file admits {name}; delete {file} on every master, and wherever else it was copied")
+
+    print(f"{name} is revoked. Jobs and tasks go on until you cancel them")
+    if any(name in rule.get("members", ()) for rule in table["rules"]):
+        print(
+            f"before colleagues can take over services and cron jobs, remove {name} from the team: "
+            f"mesos-actor team remove {name}"
+        )
+    invited = {row["name"] for row in known if row.get("invited_by") == name and row["source"] in ("joined", "made")}
+    if guests := sorted(invited - {name}):
+        print(f"{name} has invited others, whose keys stay valid: {', '.join(guests)}")
 
 
 keys = Subcommands(

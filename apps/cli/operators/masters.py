@@ -86,12 +86,10 @@ def master_rows(standings: list[MasterStatus]) -> list[dict[str, Any]]:
         row: dict[str, Any] = {"master": standing.name, "leads": description is not None and description is leader}
         if description is None:
             state = "refused" if standing.has_refused else "no answer"
-            row |= {"state": state, "problem": standing.problem, "leads": False}
+            row |= {"state": state, "problem": standing.problem}
         else:
             row |= {
-                "state": "old leader"
-                if description.state == "leader" and description is not leader
-                else description.state,
+                "state": "old leader" if description.state == "leader" and not row["leads"] else description.state,
                 "term": description.origin.term,
                 "cluster_id": description.origin.cluster_id,
                 "storage_id": description.origin.storage_id,

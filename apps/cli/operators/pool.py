@@ -7,7 +7,7 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, cast
+from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, Option
 
@@ -67,7 +67,7 @@ def demand(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
     Tasks that wait because of a quota's limit, a hold, `after` or `max_running` are left out.
     """
-    print_rows(cast("list[DemandRow]", cluster.query("demand")), DEMAND, as_json, "no task waits for a host")
+    print_rows(cluster.query("demand"), DEMAND, as_json, "no task waits for a host")
 
 
 def apply(
@@ -86,12 +86,9 @@ def apply(
     print_applied(apply_pool(cluster, JobFile(file)))
 
 
-def _read_pools(cluster: Connection) -> list[PoolRow]:
-    return cast("list[PoolRow]", cluster.query("pools/list"))
-
-
 def _find_pool(cluster: Connection, name: str) -> PoolRow:
-    for row in _read_pools(cluster):
+    pools: list[PoolRow] = cluster.query("pools/list")
+    for row in pools:
         if row["name"] == name:
             return row
     fail(f"there is no pool {name!r}; see: mesos-actor pool list")
@@ -100,7 +97,8 @@ def _find_pool(cluster: Connection, name: str) -> PoolRow:
 @listing
 def list_pools(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """List the pools, with their hosts and host-hours."""
-    print_rows(_read_pools(cluster), POOLS, as_json, "there is no pool; define one with: mesos-actor apply FILE")
+    rows = cluster.query("pools/list")
+    print_rows(rows, POOLS, as_json, "there is no pool; define one with: mesos-actor apply FILE")
 
 
 def show(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:

@@ -70,11 +70,8 @@ def _users_of(cluster: Connection, name: str, role: str) -> list[str]:
     for row in cluster.query("frameworks"):
         kind = submitted_kind(row)
         above = (holder for holder in holders if f"{row['roles'][0]}/".startswith(f"{holder}/"))
-        if (
-            kind in ("batch", "service", "cron")
-            and row["state"] != "removed"
-            and max(above, key=len, default="") == role
-        ):
+        gets_secret = max(above, key=len, default="") == role
+        if kind in ("batch", "service", "cron") and row["state"] != "removed" and gets_secret:
             try:
                 shown = {} if kind == "batch" else jobs.describe(cluster, [row])[0]
                 if name in secrets_of(kind, shown.get("spec") or jobs.read(cluster, row["framework_id"])[0].spec):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
+from msgspec import convert
 from msgspec.structs import replace
 from typer import BadParameter, Option
 
@@ -97,9 +98,7 @@ def _read_present(cluster: Connection, role: str, partition: str) -> TimeLimit:
 
     empty = TimeLimit("role", role) if role else TimeLimit("partition", partition)
     rows = cluster.query("time-limits", {"scope": empty.scope, "name": empty.name})
-    if not rows:
-        return empty
-    return replace(empty, default_ms=rows[0]["default_ms"], max_ms=rows[0]["max_ms"], idle_ms=rows[0]["idle_ms"])
+    return convert(rows[0], TimeLimit) if rows else empty
 
 
 time_limit = Subcommands(

@@ -39,7 +39,7 @@ from ...terminal.style import Style
 from ..events import Since, Until, period_us
 from ..history import read_history
 from ..options import SLOWEST_CLUSTER, AsJson, number_option
-from ..output import fail, print_object
+from ..output import print_object, write_file
 from ..views.what_if_view import headline, report_lines
 from .quota import quota_of_row
 
@@ -169,7 +169,7 @@ def what_if(
         print("\n".join(report_lines(report, outcomes, Style.of(sys.stdout))))
 
     if plot is not None:
-        _write_plot(plot, draw_svg(headline(report), report, outcomes))
+        write_file(plot, draw_svg(headline(report), report, outcomes), str(plot))
     if export is not None:
         _export_jobs(export, outcomes)
 
@@ -322,13 +322,6 @@ def _check_output(option: str, path: Path | None, suffix: str, log: Path | None)
         raise BadParameter(f"{option}: {path}: name a {suffix} file in a directory that exists")
     if log is not None and path.resolve() == log.resolve():
         raise BadParameter(f"{option}: {path} is the log itself; name another file")
-
-
-def _write_plot(path: Path, text: str) -> None:
-    try:
-        path.write_text(text, encoding="utf-8")
-    except OSError as error:
-        fail(f"{path}: cannot be written: {error.strerror}")
 
 
 def _export_jobs(path: Path, outcomes: Sequence[JobOutcome]) -> None:

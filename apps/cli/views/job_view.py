@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ....features.jobs.shell.lookup import attempts_of, label, read_history, runs_of
+from ....actors.problems.problem import counted, named
+from ....features.jobs.shell.lookup import attempts_of, id_lists, label, read_history, runs_of
 from ....features.jobs.shell.tasks import JobTarget, chosen_tasks, is_live, locate_tasks, newest_tasks
 from ....features.jobs.summary import CRON_LABEL, count_waiting, has_ended, instance_of, kind_of, outcome_text, state_of
 from ....protocol.errors import InvalidInput, NotFound
@@ -31,8 +32,6 @@ if TYPE_CHECKING:
     from ....protocol.rows.tasks import TaskRow
 
 
-MAX_IDS = 100
-"""Jobs in one question to the history, which takes no more."""
 MAX_TASKS = 10
 MAX_SANDBOXES = 1_000
 """`show` lists so many tasks of a job, and asks after the files of so many of the last ones."""
@@ -94,18 +93,14 @@ def _memory_bytes(task: TaskRow) -> int:
     return int(task.get("memory_peak_bytes") or task.get("rss_bytes") or 0)
 
 
-def _size_if_known(size_bytes: int | None) -> str:
-    return size(size_bytes) if size_bytes else ""
-
-
 TASKS: Sequence[Column[TaskRow]] = [
     Column("TASK", lambda task: task["task_id"]),
     Column("STATE", lambda task: task["state"].lower()),
     Column("SINCE", lambda task: age(task["updated_us"]), right=True),
     Column("HOST", lambda task: task["hostname"]),
     Column("CPU TIME", lambda task: cpu_time(task.get("cpu_time_ms")), right=True, optional=1),
-    Column("MEM USED", lambda task: _size_if_known(task.get("rss_bytes")), right=True, optional=2),
-    Column("PEAK MEM", lambda task: _size_if_known(task.get("memory_peak_bytes")), right=True, optional=1),
+    Column("MEM USED", lambda task: size(task.get("rss_bytes") or None), right=True, optional=2),
+    Column("PEAK MEM", lambda task: size(task.get("memory_peak_bytes") or None), right=True, optional=1),
     Column("REASON", task_reason, prose=True),
 ]
 
@@ -114,8 +109,7 @@ async def with_history(client: Client, jobs: Sequence[JobRow], *, sums_live_jobs
     """Return the jobs with their times and their tasks' counts from the history, `job_state` and `queue`."""
     past: dict[str, PastJob] = {}
     summed = [job for job in jobs if sums_live_jobs or has_ended(job)]  # a service may have had a year of crashes
-    for at in range(0, len(summed), MAX_IDS - 1):
-        ids = ",".join(job["framework_id"] for job in summed[at : at + MAX_IDS - 1])
+    for ids in id_lists([job["framework_id"] for job in summed]):
         past |= {row["framework_id"]: row for row in await read_history(client, "frameworks", {"framework_id": ids})}
 
     listed: list[ListedJob] = []
@@ -311,9 +305,7 @@ def _killed_processes(tasks: Sequence[TaskRow]) -> str:
         return ""
 
     count = sum(task.get("oom_kills", 0) for task in tasks)
-    processes = "1 process" if count == 1 else f"{count:,} processes"
-    others = f" and {len(harmed) - 1:,} more" if len(harmed) > 1 else ""
-    return f"{processes} for lack of memory, in the running task {harmed[0]}{others}"
+    return f"{counted(count, 'process', 'processes')} for lack of memory, in the running task {named(harmed, 1)}"
 
 
 def _file_fields(files: KeptFiles) -> dict[str, str]:

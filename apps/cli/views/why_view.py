@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from ....actors.problems.problem import counted, named
 from ....features.jobs.summary import AGAIN_LABEL, RESTORE_ADVICE, away_text, count_waiting, submitted_kind
 from ....protocol.ids import id_number
 from ....protocol.task_state import HELD_BY_RESTORE
@@ -25,8 +26,6 @@ if TYPE_CHECKING:
     from ....protocol.rows.tasks import TaskRow
 
 
-MAX_NAMED = 3
-"""The hosts that are named for one reason."""
 MAX_TEXTS = 3
 """The different texts that are shown for one kind of reason."""
 
@@ -73,7 +72,7 @@ def _print_fetches(fetching: Sequence[TaskRow]) -> None:
     """Print how far the images and files have come for which these tasks wait."""
     counts = Counter((task["hostname"], task["message"]) for task in fetching)
     for (host, progress), count in counts.most_common(MAX_TEXTS):
-        tasks = "1 task has" if count == 1 else f"{count:,} tasks have"
+        tasks = counted(count, "task has", "tasks have")
         print(printable(f"{tasks} not started yet, because {host} is {progress}."))
     if len(counts) > MAX_TEXTS:
         print(f"Further tasks wait likewise; see: mesos-actor show {id_number(fetching[0]['framework_id'])}")
@@ -111,15 +110,10 @@ def _reasons_with_hosts(refusals: Sequence[HostRefusal]) -> Iterator[str]:
     for reason, hosts_by_text in by_reason.items():
         groups = list(hosts_by_text.items())
         for text, hosts in groups[:MAX_TEXTS]:
-            yield f"On {_name_hosts(hosts)} ({reason}): {text}"
+            yield f"On {named(hosts)} ({reason}): {text}"
         others = [host for _, hosts in groups[MAX_TEXTS:] for host in hosts]
         if others:
-            yield f"On {_name_hosts(others)} ({reason}): likewise; --all lists every host"
-
-
-def _name_hosts(hosts: Sequence[str]) -> str:
-    named = ", ".join(hosts[:MAX_NAMED])
-    return named if len(hosts) <= MAX_NAMED else f"{named} and {len(hosts) - MAX_NAMED:,} more"
+            yield f"On {named(others)} ({reason}): likewise; --all lists every host"
 
 
 def _lack(row: HostRefusal) -> tuple[float, ...]:
@@ -166,7 +160,7 @@ def _job_sentences(job: ExplainedJob, is_content: bool, quota: str, fetching: in
         yield f"The job has {queue_text(job['queue'], time.time())}."
     yield from _progress(job, is_content, fetching)
     if hosts := job.get("kept_on"):
-        yield f"Room is kept for the service's copies that are down, being updated or moving, on {_name_hosts(hosts)}."
+        yield f"Room is kept for the service's copies that are down, being updated or moving, on {named(hosts)}."
     if unexplained := job.get("unexplained_hosts"):
         yield f"The hosts below are a sample; --all also looks at the other {unexplained:,}."
     if quota:

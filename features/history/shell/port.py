@@ -131,9 +131,6 @@ class NoHistoryPort(BasePort):
         else:
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
 
-    def on_flush(self) -> None:
-        pass
-
 
 class HistoryPort:
     """`members()` returns this master's `host:port`, and those of the others. `make_database` is called at the start.

@@ -21,6 +21,7 @@ from ...jobs.shell.time_limits import with_default_time_limits
 from ...jobs.specs.entrances import CRON, SERVICE, Entrance
 from ...jobs.specs.fields import archives_in
 from ...jobs.specs.jobs import BatchSpec
+from ...jobs.specs.notify import NOTIFY_QUERY
 from . import advice
 
 if TYPE_CHECKING:
@@ -74,9 +75,7 @@ def admit(
 
         read(passed)
     if spec.notify:
-        from ...jobs.shell.notify import require_mail_program
-
-        require_mail_program(cluster)
+        _require_mail_program(cluster)
     if spec.parent.isdecimal():
         from ...jobs.shell.names import job_id
 
@@ -128,6 +127,17 @@ def _check_scripts(entrance: Entrance, shapes: Sequence[GroupShape]) -> None:
         if entrance not in (CRON, SERVICE):
             raise
         tell(str(error))  # such a file has been valid, and job files stay valid (docs/reference/compatibility.md)
+
+
+def _require_mail_program(cluster: Connection) -> None:
+    """Raise InvalidInput if the leader has no mail program, and Unavailable if there is no leader."""
+    try:
+        cluster.query(NOTIFY_QUERY)
+    except InvalidInput:
+        raise InvalidInput(
+            "notify: this cluster cannot send mail; leave it out, or ask an operator to start the masters with "
+            "--mail-program"
+        ) from None
 
 
 def _with_defaults(cluster: Connection, spec: BatchSpec, data: Table) -> Table:

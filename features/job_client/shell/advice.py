@@ -108,10 +108,6 @@ def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape]
         tell(text)
 
 
-def _has_pools(cluster: Connection) -> bool:
-    return bool(cluster.query("pools/list"))
-
-
 def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> tuple[list[str], bool]:
     """Return lines with each group's first commands, and whether the hosts could run all groups if they were idle.
     Raises Unavailable."""
@@ -119,9 +115,8 @@ def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> tuple[lis
 
     lines = []
     fits = True
-    no_hosts = (
-        "" if cluster.query("agents") or _has_pools(cluster) else "the cluster has no hosts; see: mesos-actor status"
-    )
+    has_hosts = cluster.query("agents") or cluster.query("pools/list")
+    no_hosts = "" if has_hosts else "the cluster has no hosts; see: mesos-actor status"
     for group in (group for group in spec.task if group.chosen()):
         text = obstacle(cluster, spec.role, [group]) or no_hosts
         indexes = sorted(group.chosen())

@@ -27,11 +27,8 @@ def with_configuration(table: dict[str, Any]) -> dict[str, Any]:
     Raises InvalidInput, which begins with the key."""
     done = dict(table)
     paths = [done["env_file"]] if isinstance(done.get("env_file"), str) else done.get("env_file")
-    if (
-        isinstance(paths, list)
-        and all(isinstance(path, str) for path in paths)
-        and isinstance(done.get("env", {}), dict)
-    ):
+    has_valid_env = isinstance(done.get("env", {}), dict)
+    if has_valid_env and isinstance(paths, list) and all(isinstance(path, str) for path in paths):
         del done["env_file"]
         done["env"] = dict(pair for path in paths for pair in _variables_in(path)) | done.get("env", {})
     if isinstance(templates := done.get("template"), list):

@@ -15,7 +15,7 @@ from ...jobs.batch.scheduler import with_changes
 from ...jobs.cron import SPEC_KEY
 from ...jobs.hosting.submission import Submission
 from ...jobs.service.copies import ServiceCopies
-from ...jobs.shell.lookup import attempts_of, label, read_log
+from ...jobs.shell.lookup import attempts_of, label
 from ...jobs.shell.time_limits import with_default_time_limits
 from ...jobs.specs.definition import definition_text
 from ...jobs.specs.jobs import batch_spec
@@ -37,14 +37,10 @@ def read_definition(cluster: Connection, job: JobRow) -> bytes:
         raise NotFound(f"the cluster has no definition of {label(job)}; it keeps those of submit, apply and sbatch")
 
     if has_ended(job):
-        spec = _last_spec(*_read_log(cluster, job))
+        spec = _last_spec(*jobs.read(cluster, job["framework_id"]))
     else:
         spec = jobs.instruct(cluster, job["framework_id"], instructions.Show())["spec"]
     return definition_text(kind, spec, is_whole=True).encode()
-
-
-def _read_log(cluster: Connection, job: JobRow) -> tuple[Submission, dict[str, bytes]]:
-    return cluster.ask(lambda client: read_log(client, job["framework_id"]))
 
 
 def _last_spec(submission: Submission, kept: Mapping[str, bytes]) -> Any:
@@ -55,7 +51,7 @@ def _last_spec(submission: Submission, kept: Mapping[str, bytes]) -> Any:
 
 
 def _read_batch(cluster: Connection, job: JobRow) -> bytes:
-    submission, kept = _read_log(cluster, job)
+    submission, kept = jobs.read(cluster, job["framework_id"])
     script = load_origin(job, batch_spec(submission.spec)).script()
     if script == b"":
         raise NotFound(f"the cluster has no script of {label(job)}; see: mesos-actor show {job['number']}")
@@ -65,7 +61,7 @@ def _read_batch(cluster: Connection, job: JobRow) -> bytes:
     data = _with_default_limits(cluster, job, with_changes(submission.spec, kept))
     first = cluster.ask(lambda client: attempts_of(client, job))[0]
     if first["framework_id"] != job["framework_id"]:
-        data = _as_whole_job(data, _read_log(cluster, first)[0].spec)
+        data = _as_whole_job(data, jobs.read(cluster, first["framework_id"])[0].spec)
     return definition_text("batch", data, is_whole=True).encode()
 
 

@@ -184,7 +184,7 @@ class Job:
             TimeoutError: The time is over. The job goes on.
             MesosActorError: The job has finished, but output files are not in their place.
         """
-        run = self._read_latest_run()
+        run = self._cluster.ask(partial(latest_run, job=self._read_row()))
         limit_s = math.inf if timeout_s is None else timeout_s
         directory = None if output_dir is None else Path(output_dir)
         end = next(wait_for_jobs(self._cluster, [run["framework_id"]], limit_s=limit_s, output_dir=directory), None)
@@ -292,9 +292,6 @@ class Job:
 
     def _read_row(self) -> JobRow:
         return self._cluster.ask(partial(find_job, word=self.id, exact=True))
-
-    def _read_latest_run(self) -> JobRow:
-        return self._cluster.ask(partial(latest_run, job=self._read_row()))
 
     async def _find_target(self, client: Client, instance: int | str | None) -> JobTarget:
         if str(instance).isdecimal():

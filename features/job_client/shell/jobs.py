@@ -154,11 +154,6 @@ def changed(kind: Literal["service", "cron"], job: JobRow, before: JsonObject, a
     }
 
 
-def is_starting(framework: JobRow) -> bool:
-    """Whether the framework is a job whose scheduler the cluster starts or restarts."""
-    return framework["state"] == "disconnected" and bool(framework.get("job", {}).get("complete"))
-
-
 def instruct(cluster: Connection, framework_id: str, instruction: msgspec.Struct) -> JsonObject:
     """Send an instruction and return the answer, waiting for a scheduler that is being restarted. Raises InvalidInput
     if the instruction is refused, Unavailable if no scheduler answers."""
@@ -199,11 +194,11 @@ def describe(cluster: Connection, frameworks: Sequence[JobRow]) -> list[JsonObje
 async def _describe(opened: client.Client, framework: JobRow) -> JsonObject:
     known = {field: framework[field] for field in ("name", "framework_id")}
     known["state"] = state_of(framework) if framework["state"] == "active" else framework["state"]
-    name = framework["framework_id"]
-    if framework["state"] != "active" and (not is_starting(framework) or framework.get("job", {}).get("problem")):
+    is_starting = framework["state"] == "disconnected" and framework.get("job", {}).get("complete")
+    if framework["state"] != "active" and (not is_starting or framework.get("job", {}).get("problem")):
         return known | {"away": away_text(framework)}
     try:
-        return await _instruct(opened, name, instructions.Show())
+        return await _instruct(opened, framework["framework_id"], instructions.Show())
     except (InvalidInput, Unavailable) as error:  # another principal's job, or one that has just ended
         return known | {"away": f"{framework['name']}: {error}"}
 

@@ -168,10 +168,10 @@ def _carried_packages(packages: list[str], files: list[Any]) -> dict[str, Any]:
     ):
         return {}
     text = requirements_of(packages)
-    digest = hashlib.sha256(text.encode()).hexdigest()
-    name = f"pylock.{digest[:8]}.toml" if text.startswith(PYLOCK) else f"requirements.{digest[:8]}.txt"
-    file = {"name": name, "data": base64.b64encode(text.encode()).decode(), "sha256": digest}
-    return {"packages": [name], "files": [*files, file]}
+    content = inline_keys(text.encode())
+    digest = content["sha256"][:8]
+    name = f"pylock.{digest}.toml" if text.startswith(PYLOCK) else f"requirements.{digest}.txt"
+    return {"packages": [name], "files": [*files, {"name": name, **content}]}
 
 
 def _check_names(uris: list[str]) -> None:

@@ -71,10 +71,6 @@ FORGOTTEN = "its task has finished, but the cluster no longer has that task or i
 Items = dict[str, tuple[str, ...]]
 
 
-class _LogGap(MesosActorError):
-    """A log was written, but its host had dropped a part of the log."""
-
-
 class GroupOutput(NamedTuple):
     """The patterns of a group's standard output and error."""
 
@@ -563,10 +559,8 @@ def _plan_of(batch: JobRow) -> OutputPlan:
     with contextlib.suppress(msgspec.DecodeError):
         plan = msgspec.json.decode(batch["labels"][OUTPUT_LABEL], type=OutputPlan)
         patterns = plan.patterns() | {f"/{source}" for pairs in plan.fetched.values() for source, _ in pairs}
-        if (
-            all(pattern.startswith("/") and not pattern_error(pattern, 1) for pattern in patterns)
-            and "\0" not in plan.marker
-        ):
+        are_valid = all(pattern.startswith("/") and not pattern_error(pattern, 1) for pattern in patterns)
+        if are_valid and "\0" not in plan.marker:
             return plan
     raise InvalidInput(
         f"job {id_number(batch['framework_id'])}: its label {OUTPUT_LABEL} is malformed; see: mesos-actor logs"
@@ -710,4 +704,4 @@ async def _fetch_file(client: Client, part: AttemptOutput, path: Path, within: P
             raise
         os.utime(path, (_ended_s(task), _ended_s(task)))  # for `_is_newer` and `is_here`
     if lost_bytes:
-        raise _LogGap(f"{lost_bytes:,} of its bytes exceeded the output limit, or the task's `disk`")
+        raise MesosActorError(f"{lost_bytes:,} of its bytes exceeded the output limit, or the task's `disk`")

@@ -50,29 +50,20 @@ def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: boo
     for data, spec, _ in services:
         advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances or spec.scale else [])
         if dry_run:
-            yield {
-                "kind": "service",
-                "name": spec.name,
-                "change": "planned",
-                "lines": list(_plan_lines(cluster, spec, data)),
-            }
+            lines = list(_plan_lines(cluster, spec, data))
+            yield {"kind": "service", "name": spec.name, "change": "planned", "lines": lines}
             continue
         for name in filter(awaited.__contains__, spec.after):
             tell(f"{spec.name} is applied once {name} is ready")
             wait_until_updated(cluster, name, awaited.pop(name))
         applied, awaited[spec.name] = _apply(cluster, spec, data)
-        if applied["change"] != "unchanged":
-            applied["lines"] += _default_memory_lines(spec, data)
+        # Batches get more by default, so a user may expect that of a service too.
+        if applied["change"] != "unchanged" and "mem" not in data:
+            hint = f"each copy gets {spec.mem} MiB of memory, the default of services; to change that, set mem"
+            applied["lines"].append(hint)
         yield applied
     for name, wanted in awaited.items() if wait else ():
         wait_until_updated(cluster, name, wanted)
-
-
-def _default_memory_lines(spec: ServiceSpec, data: dict[str, Any]) -> list[str]:
-    """Batches get more by default, so a user may expect that of a service too."""
-    if "mem" in data:
-        return []
-    return [f"each copy gets {spec.mem} MiB of memory, the default of services; to change that, set mem"]
 
 
 def _admit(cluster: Connection, service: Definition, dry_run: bool) -> Definition:

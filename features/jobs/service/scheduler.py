@@ -23,7 +23,7 @@ from ....protocol.messages.containers import SampleJob
 from ....protocol.messages.hosts import EVERY_HOST, InverseOffer
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.scheduler import Instruction, OperationResult
-from ....protocol.messages.values import Demand, FrameworkInfo, KeptRoom, Launch, Offer, Status, Task
+from ....protocol.messages.values import Demand, FrameworkInfo, KeptRoom, Launch, Offer, Status
 from ....protocol.priorities import PREEMPTIBLE_LABEL
 from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from ....protocol.validation.workdirs import workdir_labels
@@ -104,14 +104,6 @@ class Service(Framework):
         self.probe_task = ProbeTask(self.state, kept, self.persist)
         self.counts = CopyCounts(self.state, self.volumes.homes)
 
-    # -- what a subclass may watch ----------------------------------------------------------------------------------
-
-    def on_launched(self, tasks: Sequence[Task], offer: Offer) -> None:
-        """These tasks were sent to the agent of `offer`."""
-
-    def on_progress(self, status: Status) -> None:
-        """Called after the service has processed this update."""
-
     # -- the framework ----------------------------------------------------------------------------------------------
 
     def info(self) -> FrameworkInfo:
@@ -123,9 +115,8 @@ class Service(Framework):
         """What the master must know of the spec, also while the scheduler is away."""
         spec = self.state.spec
         specs = [version.spec for version in (self.state.wanted, self.state.former) if version is not None]
-        specs += [
-            self.state.history[number].spec for number in sorted(self.state.history, reverse=True)
-        ]  # to roll back
+        # A rollback needs the workdirs of the earlier versions.
+        specs += [self.state.history[number].spec for number in sorted(self.state.history, reverse=True)]
         labels = workdir_labels(workdir for kept in specs for workdir in kept.workdirs())
         labels |= notify_labels(spec.notify)
         if spec.every_host:
@@ -213,9 +204,8 @@ class Service(Framework):
         homes = set(self.volumes.homes.values())
         for offer in offers:
             if offer.agent_id in homes:
-                self.counts.remember_site(
-                    offer
-                )  # no plan chose the agent of an adopted volume, but constraints count it
+                # No plan chose the agent of an adopted volume, but constraints count it.
+                self.counts.remember_site(offer)
         if not missing:
             self._look_for_room(offers)
 
@@ -229,7 +219,6 @@ class Service(Framework):
             self._persist_changes()
             if operations:
                 self.accept(offer, operations=operations, refuse_s=refuse_s)
-                self.on_launched([task for launch in operations for task in launch.tasks], offer)
             else:
                 self.decline(offer, refuse_s, why=plan.refusals[position] or self._volume_refusal())
         self.state.sites.save(self.persist, self._occupied)
@@ -346,7 +335,6 @@ class Service(Framework):
             self.refusal = ""
             if status.state is TaskState.ERROR or status.reason in NEVER_RAN:
                 self.refusal = status.message
-            self.on_progress(status)
         elif not known and status.agent_id and must_be_killed(status.state):
             self.kill(status.task_id, status.agent_id)
 

@@ -8,13 +8,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from ....protocol.task_state import ENDED_JOB_STATES
 from ....runtime.client import Client
 from ..summary import AGAIN_LABEL, CRON_LABEL, has_ended, kind_of, state_of
-from .lookup import distinct, is_rerun, read_ended_jobs
+from .lookup import distinct, id_lists, is_rerun, read_ended_jobs
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
-
-MAX_IDS = 100
-"""In one question to the history."""
 
 
 class JobSelection(NamedTuple):
@@ -75,7 +72,6 @@ async def _find_reruns(client: Client, ended: Sequence[JobRow], live: Sequence[J
 
 async def _read_related(client: Client, relation: str, jobs: Sequence[JobRow], match: dict[str, str]) -> list[JobRow]:
     found = []
-    for start in range(0, len(jobs), MAX_IDS):
-        ids = ",".join(job["framework_id"] for job in jobs[start : start + MAX_IDS])
+    for ids in id_lists([job["framework_id"] for job in jobs]):
         found += await read_ended_jobs(client, match | {relation: ids})
     return found

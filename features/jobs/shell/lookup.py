@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 import msgspec
@@ -13,7 +13,7 @@ from ....protocol.ids import FrameworkId, Principal, id_number
 from ....protocol.messages.history import ENDED_JOBS, FORGOTTEN_JOBS, QueryHistory
 from ....protocol.messages.questions import MAX_PAGE, OperationResult, Query
 from ....protocol.ownership import may_act_for
-from ....runtime.client import Client, new_id
+from ....runtime.client import Client, new_id, read_pages
 from ....runtime.progress import activity, tell_once
 from ..summary import AGAIN_LABEL, CRON_LABEL, kind_of, state_of
 
@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from ..hosting.submission import Submission
 
 
+MAX_IDS = 99
+"""Tasks or jobs in one question to the history."""
 MAX_RUNS = 10
 READ_AGAIN_S = 0.02
 
@@ -31,6 +33,12 @@ READ_AGAIN_S = 0.02
 def label(job: JobRow) -> str:
     """Return how a message names a job: `count (12)`."""
     return f"{job['name']} ({job['number']})"
+
+
+def id_lists(ids: Sequence[object]) -> Iterator[str]:
+    """Yield the ids with commas between them, as many at a time as one question to the history takes."""
+    for start in range(0, len(ids), MAX_IDS):
+        yield ",".join(map(str, ids[start : start + MAX_IDS]))
 
 
 @overload
@@ -47,12 +55,8 @@ async def read_history(
     """Return the newest `most` rows of the history (0: all); none if the cluster keeps no history, or cannot now.
     `query` has further fields of QueryHistory."""
     found: list[Any] = []
-    after = None
     try:
-        while after != "" and not 0 < most <= len(found):
-            rows, after = await client.page(
-                QueryHistory(new_id(), table, match, after=after or "", limit=most or 1000, **query)
-            )
+        async for rows in read_pages(client, QueryHistory(new_id(), table, match, **query), most):
             found += rows
     except InvalidInput:
         return []
@@ -68,25 +72,21 @@ async def read_ended_jobs(client: Client, match: dict[str, str], most: int = 0) 
     Raises Unavailable if no leader answers.
     """
     try:
-        return await _read_pages(client, match, most)
+        return await _read_ended(client, match, most)
     except Unanswered:
         raise
     except Unavailable as error:
         _tell_of_gap(error)
-        return await _read_pages(client, match | {"without_history": ""}, most)
+        return await _read_ended(client, match | {"without_history": ""}, most)
 
 
-async def _read_pages(client: Client, match: dict[str, str], most: int) -> list[JobRow]:
+async def _read_ended(client: Client, match: dict[str, str], most: int) -> list[JobRow]:
     found: list[JobRow] = []
-    after = ""
     with activity("reading ended jobs") as reading:
-        while True:
-            limit = most - len(found) if most else MAX_PAGE
-            rows, after = await client.page(Query(new_id(), ENDED_JOBS, match, after, limit))
+        async for rows in read_pages(client, Query(new_id(), ENDED_JOBS, match), most):
             found += rows
             reading.text = f"reading ended jobs: {len(found):,} so far"
-            if not after or 0 < most <= len(found):
-                return found
+    return found
 
 
 def _tell_of_gap(error: Unavailable) -> None:

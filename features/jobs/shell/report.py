@@ -25,7 +25,7 @@ from ..report.record import JobReport
 from ..report.sums import TaskSums
 from ..specs.jobs import batch_spec
 from ..summary import has_ended, kind_of, submitted_kind
-from .lookup import attempts_of, latest_run, read_history, read_log, without_skipped
+from .lookup import MAX_IDS, attempts_of, id_lists, latest_run, read_history, read_log, without_skipped
 from .tasks import locate_tasks
 
 if TYPE_CHECKING:
@@ -38,8 +38,6 @@ LAG_PAUSES_S = (0.15, 0.2, 0.3, 0.5, 1.0)
 READ_S = 5.0
 MAX_READS_PER_HOST = 4
 """The time for reading all last lines, and the reads that a host gets at once."""
-MAX_IDS = 99
-"""Tasks or jobs in one question to the history."""
 CLOCK_SLACK_S = 5
 """How far the clock of a file server may differ from that of a task's host."""
 _REFUSED = "their hosts refuse you their output"
@@ -127,9 +125,8 @@ async def _find_rows(client: Client, sources: Sources, wanted: Sequence[FailedTa
     for job in sources.attempts:
         ids = [task.key.task_id for task in wanted if task.key.framework_id == job["framework_id"]]
         past = []
-        for first in range(0, len(ids), MAX_IDS):
-            match = {"framework_id": job["framework_id"], "task_id": ",".join(ids[first : first + MAX_IDS])}
-            past += await read_history(client, "tasks", match)
+        for some in id_lists(ids):
+            past += await read_history(client, "tasks", {"framework_id": job["framework_id"], "task_id": some})
         rows += await locate_tasks(client, [task for task in past if task.get("ended_us")])
     return {TaskKey(row["framework_id"], row["task_id"]): row for row in rows}
 

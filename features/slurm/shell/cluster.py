@@ -104,9 +104,7 @@ class PartitionTimes(NamedTuple):
 
 async def read_partitions(client: Client) -> tuple[list[Host], dict[str, PartitionTimes]]:
     """Return the cluster's hosts, and the time limits of the partitions that have any."""
-    from ...jobs.shell.time_limits import read_time_limits  # see `ask_time_limit_s`
-
-    rows = [row for row in await read_time_limits(client) if row["scope"] == "partition"]
+    rows = await client.query("time-limits", {"scope": "partition"})
     times = {row["name"]: PartitionTimes(row["default_ms"] // 1_000, row["max_ms"] // 1_000) for row in rows}
     return await read_hosts(client), times
 

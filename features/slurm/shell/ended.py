@@ -9,11 +9,8 @@ from typing import Any
 
 from ....protocol.errors import NotFound
 from ....runtime.client import Client
-from ...jobs.shell.lookup import describe_horizon, explain_forgotten, read_forgotten
+from ...jobs.shell.lookup import describe_horizon, explain_forgotten, id_lists, read_forgotten
 from ..listing import ENDED_QUERY, UNDESCRIBED, JobId, SlurmJobRow, jobs_of
-
-MAX_NUMBERS = 100
-"""In one question to the history."""
 
 
 async def add_ended_jobs(
@@ -24,9 +21,7 @@ async def add_ended_jobs(
     match = {key: "" for key in ("ended_tasks", "sandboxes", "own") if key in match} | {"since_us": str(since_us)}
 
     rows: list[dict[str, Any]] = []
-    missing = _missing_numbers(jobs, ids)
-    for start in range(0, len(missing), MAX_NUMBERS):
-        numbers = ",".join(map(str, missing[start : start + MAX_NUMBERS]))
+    for numbers in id_lists(_missing_numbers(jobs, ids)):
         rows += await client.query(ENDED_QUERY, match | {"numbers": numbers, "or_lower": ""})
 
     if not ids:

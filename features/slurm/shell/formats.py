@@ -15,7 +15,7 @@ from ..allocation import Allocation, Node
 from ..hosts import natural
 from ..known_options.fields import NULL as NULL
 from ..known_options.fields import Constant
-from ..listing import LIVE, PENDING, STATES, ListingEntry
+from ..listing import CANCELLED, COMPLETING, LIVE, PENDING, STATES, ListingEntry
 from ..options import Options, split_gres
 from .cluster import belongs_to
 
@@ -154,6 +154,11 @@ def waited_s(entry: ListingEntry, since_s: int) -> int:
         return 0
     until_s = started_s(entry) or ended_s(entry) or entry.job.now_s
     return max(0, until_s - since_s)
+
+
+def accounted_state(entry: ListingEntry) -> str:
+    """Its state for `sacct` and mail. Only the tasks of a cancelled job are still stopping."""
+    return CANCELLED if entry.state == COMPLETING else entry.state
 
 
 def array_task_id(entry: ListingEntry) -> str:

@@ -11,12 +11,13 @@ from typing import NamedTuple
 
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.history import QueryHistory
-from ....runtime.client import Client, new_id
+from ....runtime.client import Client, new_id, read_pages
+from ...jobs.shell.lookup import id_lists
 from ..allocation import CLUSTER_NAME
 from ..hosts import natural
 from ..known_options.fields import SACCT_EMPTY
 from ..known_options.queries import SACCT
-from ..listing import CANCELLED, COMPLETING, LIVE, JobId, ListingEntry, SlurmJobRow, TaskAttempt
+from ..listing import LIVE, JobId, ListingEntry, SlurmJobRow, TaskAttempt
 from ..options import Options, parse_count, parse_time_limit, read_choice
 from . import cluster, formats
 from .ended import refuse_forgotten
@@ -33,8 +34,6 @@ LONG = """JobID,JobIDRaw,JobName,Partition,MaxVMSize,MaxVMSizeNode,MaxVMSizeTask
     AllocTRES,TRESUsageInAve,TRESUsageInMax,TRESUsageInMaxNode,TRESUsageInMaxTask,TRESUsageInMin,TRESUsageInMinNode,
     TRESUsageInMinTask,TRESUsageInTot,TRESUsageOutMax,TRESUsageOutMaxNode,TRESUsageOutMaxTask,TRESUsageOutAve,
     TRESUsageOutTot"""
-MAX_IDS = 100
-"""Of one query of the history."""
 _HISTORY_KEYS = (
     "task_id",
     "hostname",
@@ -80,12 +79,6 @@ def _start(entry: ListingEntry) -> str:
     if entry.state in LIVE:
         return date(started_s(entry), otherwise="Unknown")
     return date(started_s(entry), otherwise="None")
-
-
-def _state(entry: ListingEntry) -> str:
-    if entry.state == COMPLETING:  # only the tasks of a cancelled job are still stopping
-        return CANCELLED
-    return entry.state
 
 
 _WAIT_FIELDS = {
@@ -136,7 +129,7 @@ FIELDS = {
     "JobName": Field(10, lambda entry: entry.job.request.name),
     "Account": Field(10, lambda entry: entry.job.request.account),
     "Cluster": Field(10, lambda _: CLUSTER_NAME),
-    "State": Field(10, _state),
+    "State": Field(10, formats.accounted_state),
     "ExitCode": Field(8, lambda entry: entry.exit_code),
     "DerivedExitCode": Field(15, lambda _: "0:0"),
     "Submit": Field(19, lambda entry: date(entry.job.request.submitted_s)),
@@ -215,24 +208,18 @@ async def read_jobs(
     if not needs_history:
         return jobs
 
-    with_ended_tasks = [job for job in jobs if any(entry.state not in LIVE for entry in job.entries)]
     with contextlib.suppress(InvalidInput):  # the cluster keeps no history
-        for start in range(0, len(with_ended_tasks), MAX_IDS):
-            await _add_history(client, with_ended_tasks[start : start + MAX_IDS])
+        await _add_history(client, [job for job in jobs if any(entry.state not in LIVE for entry in job.entries)])
     return jobs
 
 
 async def _add_history(client: Client, jobs: Sequence[SlurmJobRow]) -> None:
     by_id = {job.framework_id: job for job in jobs}
-    match = {"framework_id": ",".join(by_id)}
-    cursor = ""
-    while True:
-        rows, cursor = await client.page(QueryHistory(new_id(), "tasks", match, after=cursor))
-        for row in rows:
-            run = TaskAttempt._make(row[key] or 0 for key in _HISTORY_KEYS)
-            by_id[row["framework_id"]].add_runs([run])
-        if not cursor:
-            return
+    for ids in id_lists(list(by_id)):
+        async for rows in read_pages(client, QueryHistory(new_id(), "tasks", {"framework_id": ids})):
+            for row in rows:
+                run = TaskAttempt._make(row[key] or 0 for key in _HISTORY_KEYS)
+                by_id[row["framework_id"]].add_runs([run])
 
 
 def _read_period_s(options: Options, ids: Sequence[JobId]) -> tuple[int, float]:

@@ -151,13 +151,8 @@ class _Salloc:
 @contextlib.contextmanager
 def _cancelled_unless_completed(number: int) -> Iterator[None]:
     """Cancel the job if the block does not reach its end. Another process does that, so it also holds for SIGKILL."""
-    command = [
-        "/bin/sh",
-        "-c",
-        'read -r _ || exec "$0" -EP -m mesos_actor.slurm scancel "$1"',
-        sys.executable,
-        str(number),
-    ]
+    script = 'read -r _ || exec "$0" -EP -m mesos_actor.slurm scancel "$1"'
+    command = ["/bin/sh", "-c", script, sys.executable, str(number)]
     env = {name: value for name, value in os.environ.items() if not name.startswith("SCANCEL_")}
     with subprocess.Popen(command, stdin=subprocess.PIPE, env=env, start_new_session=True) as guard:
         yield

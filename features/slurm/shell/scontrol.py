@@ -6,7 +6,7 @@ import os
 import signal
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, groupby, repeat
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -31,10 +31,6 @@ from ..request import MAX_ARRAY_TASKS
 from . import cluster, formats, sinfo
 from .commands import SLURM_VERSION, UnknownJob
 from .formats import NULL, date, duration
-
-if TYPE_CHECKING:
-    pass
-
 
 T = TypeVar("T")
 

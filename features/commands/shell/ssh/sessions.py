@@ -64,7 +64,7 @@ class ChannelSession:
         Unavailable if the agent is silent, and MesosActorError if the agent refuses."""
         start = StartExec(new_id(), self._name, self._container_id, command, terminal, keeps_detached=True)
         try:
-            await self._ask_soon(start)
+            await self._ask(start, SILENCE_S)
             streams = SessionStreams(self._client, self._agent, self._name, self._notices)
             others = (streams.send(self._read_input), self._keep_alive(), self._watch_channel())
             return shell_status(await run_beside(streams.receive(self._write_output), *others))
@@ -74,14 +74,10 @@ class ChannelSession:
             await self._client.ask(self._agent, request, request.operation_id, CLOSE_S)
             raise
 
-    async def _ask(self, request: Request, limit_s: float = math.inf) -> ExecResult:
+    async def _ask(self, request: Request, limit_s: float = math.inf) -> None:
         result = await ask_until_answered(self._client, self._agent, request, limit_s)
         if self._notices is not None:
             self._notices.show(result)
-        return result
-
-    async def _ask_soon(self, request: Request) -> None:
-        await self._ask(request, SILENCE_S)
 
     async def _write_output(self, result: ExecResult) -> None:
         write = self._write_error if result.is_stderr else self._writer.write
@@ -107,7 +103,7 @@ class ChannelSession:
             await asyncio.sleep(REPEAT_S)
             if self._writer.channel.is_closing():  # `wait_closed` waits for as long as there is unread input
                 raise BrokenPipeError
-            await self._ask_soon(ControlExec(new_id(), self._name))
+            await self._ask(ControlExec(new_id(), self._name), SILENCE_S)
 
     async def _watch_channel(self) -> None:
         await self._writer.channel.wait_closed()

@@ -11,17 +11,13 @@ from .....protocol.ids import id_number
 from ....jobs.shell.mail import run_mail_program
 from ....jobs.specs.notify import are_addresses
 from ...allocation import CLUSTER_NAME
-from ...listing import CANCELLED, COMPLETING, SlurmJobRow
+from ...listing import SlurmJobRow
 from ...mail import JOB_TIMEOUT_S, Mail, mails_due
 from .. import formats
 
 MAX_MAILS = 1_000
 """For one change of one job, so that a large array does not hold up the mail of others."""
 MAX_NAME_CHARS = 200
-
-
-def _state(mail: Mail) -> str:
-    return CANCELLED if mail.entry.state == COMPLETING else mail.entry.state
 
 
 def subject_of(mail: Mail) -> str:
@@ -50,7 +46,7 @@ def _details(mail: Mail) -> list[str]:
 
     details = [f"Run time {formats.duration(formats.elapsed_s(entry))}"]
     if mail.event in ("Ended", "Failed"):
-        details += [_state(mail), f"ExitCode {entry.exit_code.partition(':')[0]}"]
+        details += [formats.accounted_state(mail.entry), f"ExitCode {entry.exit_code.partition(':')[0]}"]
     return details
 
 
@@ -61,7 +57,7 @@ def _summary_details(mail: Mail) -> list[str]:
     entries = mail.entry.job.entries
     is_mixed = any(entry.state != mail.entry.state for entry in entries)
     codes = [int(entry.exit_code.partition(":")[0]) for entry in entries]
-    return ["Mixed" if is_mixed else _state(mail), f"ExitCode [{min(codes)}-{max(codes)}]"]
+    return ["Mixed" if is_mixed else formats.accounted_state(mail.entry), f"ExitCode [{min(codes)}-{max(codes)}]"]
 
 
 def _variables(mail: Mail) -> dict[str, str]:
@@ -73,7 +69,7 @@ def _variables(mail: Mail) -> dict[str, str]:
         "SLURM_JOBID": job_id,
         "SLURM_JOB_NAME": job.request.name,
         "SLURM_JOB_USER": job.user,
-        "SLURM_JOB_STATE": _state(mail),
+        "SLURM_JOB_STATE": formats.accounted_state(mail.entry),
         "SLURM_JOB_MAIL_TYPE": mail.event,
     }
     return {name: formats.text_of(value) for name, value in values.items()}

@@ -1,4 +1,4 @@
-"""An in-memory directory with fault injection: loss of unsynced data, a full disk, corruption, crashes at any step.
+"""An in-memory directory with fault injection: loss of unsynced data, a full disk, and corruption.
 
 For the simulator and tests. It gives the guarantees of `files.Files` and no others.
 """
@@ -14,13 +14,6 @@ from msgspec import Struct, field
 from ..protocol.errors import DiskFull, StorageError
 from ..runtime.file_names import checked_name, error_text
 from .files import SECTOR_BYTES
-
-REPLACE_STEPS = ("begin", "written", "synced", "renamed", "done")
-"""The steps after which `die_in_replace` can crash. The new file is durable only at `done`."""
-
-
-class Died(Exception):
-    """An injected process crash. Only tests catch it."""
 
 
 class _File(Struct, eq=False):
@@ -40,17 +33,11 @@ class MemoryFiles:
         """Whether a full disk accepts appends and fails only at the sync."""
         self.reserve = 0
         """The number of writes that succeed although the disk is full."""
-        self.die_in_replace: str | None = None
-        """One of REPLACE_STEPS: raise Died there."""
         self.rotten: tuple[str, int, int] | None = None
         """File, offset and mask of the last `rot`; None after `heal`."""
         self.syncs = 0
         #: name -> the file, as a process sees it
         self._files: dict[str, _File] = {}
-        #: (name, file) of removals that a crash may undo, in order
-        self._removed: list[tuple[str, _File]] = []
-        #: name -> the previous file (or None), for replacements whose rename is not durable yet
-        self._renamed: dict[str, _File | None] = {}
         self._mark = b""
 
     # -- the contract -------------------------------------------------------------------------------------------------
@@ -82,25 +69,14 @@ class MemoryFiles:
                 raise
         self.syncs += 1
         for file in self._files.values():
-            if file.durable_bytes is None:  # so the directory is synced too
-                self._removed.clear()
-                self._renamed.clear()
             file.durable_bytes = len(file.data)
 
     def replace(self, name: str, data: bytes) -> None:
         checked_name(name)
         if self.on_sync is not None:
             self.on_sync()
-        self._maybe_die("begin")
         self._check_space(name)
-        self._maybe_die("written")  # the temporary file is not modelled: opening the directory removes it
-        self._maybe_die("synced")
-        self._renamed[name] = self._files.get(name)
         self._files[name] = _File(bytearray(data), len(data))
-        self._maybe_die("renamed")
-        self._renamed.clear()
-        self._removed.clear()
-        self._maybe_die("done")
 
     def rename(self, name: str, new_name: str) -> None:
         self.replace(new_name, self.read(name))
@@ -114,9 +90,7 @@ class MemoryFiles:
 
     def remove(self, name: str) -> None:
         checked_name(name)
-        file = self._files.pop(name, None)
-        if file is not None and file.durable_bytes is not None:
-            self._removed.append((name, file))
+        self._files.pop(name, None)
 
     def mark(self, data: bytes) -> None:
         self._mark = data
@@ -132,27 +106,13 @@ class MemoryFiles:
     def crash(
         self,
         keep_bytes: Mapping[str, int] | None = None,
-        torn: Mapping[str, bytes] | None = None,
-        undo_removals: int = 0,
         holes: Mapping[str, Collection[int]] | None = None,
     ) -> None:
         """Simulate a power failure: each file keeps its durable data, plus `keep_bytes` of its unsynced tail.
 
-        `torn` is appended to that, per file: blocks that were allocated but never written. `holes` are the numbers of
-        sectors (SECTOR_BYTES) whose unsynced part was not written. The last `undo_removals` removals are undone where
-        possible.
+        `holes` are the numbers of sectors (SECTOR_BYTES) whose unsynced part was not written.
         """
-        for name, file in self._renamed.items():
-            if file is None:
-                del self._files[name]
-            else:
-                self._files[name] = file
-        self._renamed.clear()
-        for name, file in self._removed[len(self._removed) - undo_removals :] if undo_removals else ():
-            self._files.setdefault(name, file)
-        self._removed.clear()
         keep_bytes = keep_bytes or {}
-        torn = torn or {}
         for name, file in list(self._files.items()):
             if file.durable_bytes is None and name not in keep_bytes:
                 del self._files[name]
@@ -163,7 +123,6 @@ class MemoryFiles:
                 begin = max(safe, sector * SECTOR_BYTES)
                 end = min(len(file.data), (sector + 1) * SECTOR_BYTES)
                 file.data[begin:end] = bytes(max(0, end - begin))
-            file.data += torn.get(name, b"")
             file.durable_bytes = len(file.data)
 
     def tear(self, rng: random.Random) -> None:
@@ -218,7 +177,3 @@ class MemoryFiles:
             text = error_text(name, "cannot be written", OSError(errno.ENOSPC, "No space left on device"))
             raise DiskFull(text)
         self.reserve -= self.full
-
-    def _maybe_die(self, step: str) -> None:
-        if self.die_in_replace == step:
-            raise Died(f"replace, {step}")

@@ -36,8 +36,6 @@ PINNED_VERSION = "0.3.17"
 PINNED_SHA256 = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
 """The hash of pysyncobj/syncobj.py."""
 _OWN_NAME = "pysyncobj._mesos_actor_engine"
-NO_OP = b"\x01"
-"""What a new leader writes first (pysyncobj: _COMMAND_TYPE.NO_OP)."""
 
 State = Literal["follower", "candidate", "leader"]
 _STATES: tuple[State, ...] = ("follower", "candidate", "leader")

@@ -50,11 +50,10 @@ class MasterStatus(msgspec.Struct, frozen=True):
 
 
 class RegistryText(msgspec.Struct, frozen=True):
-    """The whole registry, as of `index`."""
+    """The whole registry, as one master has it."""
 
     data: bytes
     """See raft/backup.py."""
-    index: int
     source: str
     """The master it came from."""
     leader: str
@@ -202,7 +201,7 @@ async def read_registry(client: Client, stale: bool = False) -> RegistryText:
         source, first = await _first_piece(client, stale)
         data = await _all_pieces(client, source, first)
         if data is not None:
-            return RegistryText(data, first.index, source, name_of(first.leader), first.silent_ms)
+            return RegistryText(data, source, name_of(first.leader), first.silent_ms)
     raise Unavailable(f"the registry changes faster than it can be read; it was begun {MAX_RESTARTS} times")
 
 

@@ -129,11 +129,10 @@ class RuntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
 class PortCell:
     """The runtime state of one port."""
 
-    __slots__ = ("address", "flush", "name", "port", "started", "urgent")
+    __slots__ = ("flush", "name", "port", "started", "urgent")
 
     def __init__(self, name: str, port: Port) -> None:
         self.name = name
-        self.address = local(name)
         self.port = port
         self.urgent = isinstance(port, Urgent) and port.urgent
         self.flush = port.on_flush if isinstance(port, Batching) else None

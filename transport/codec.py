@@ -277,10 +277,6 @@ class Batch:
             return _encoder.encode((_version_of(sequence, is_inbound), node, epoch, sequence, notice, (), self.ping))
         return encode_header(node, epoch, sequence, self.count, notice, is_inbound=is_inbound) + self._envelopes
 
-    def envelopes(self) -> bytes:
-        """The encoded envelopes: the frame without its header."""
-        return bytes(self._envelopes)
-
 
 def encode_header(
     node: Node, epoch: int, sequence: int, count: int, notice: str = "", *, is_inbound: bool = False

@@ -690,11 +690,6 @@ class ZmqTransport:
         """See transport.Regulated."""
         return bool(self._receiver.intake.turns)
 
-    def queued_messages(self, node: Node) -> int:
-        """How many messages wait here for `node`."""
-        link = self._links.get(node)
-        return 0 if link is None else link.queued_messages
-
     @property
     def keys(self) -> Keys | None:
         """The keys that this process uses now; None without security."""

@@ -47,7 +47,7 @@ from .link import LeaderLink
 from .offer_book import OfferBook
 from .requests import Requests
 from .subscription import SUBSCRIPTION, RoleRequests, Subscription, new_operation_id
-from .tracked_tasks import Gangs, TrackedTasks
+from .tracked_tasks import TrackedTasks
 
 MAX_KEPT = 1_001_000
 """Limit on the records that an author may persist: one per instance of the largest batch at worst, plus a margin."""
@@ -60,8 +60,6 @@ TEARDOWN_LIMIT_US = 10 * SECOND_US
 scheduler waits on, with growing pauses, since it would only be started again."""
 LOOK_EVERY_US = 2 * SECOND_US
 """Interval at which the driver checks for timeouts, while anything is pending."""
-PARTS = (Requests, TrackedTasks, Gangs, OfferBook, Subscription, Absence)
-"""Classes of the parts that handle messages beside the driver itself."""
 
 
 class FrameworkActor(CallbackActor):

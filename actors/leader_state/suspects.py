@@ -50,7 +50,6 @@ class Blame:
 
     framework: FrameworkEntry
     failure: QuickFailure
-    count: int
     since_us: int
     until_us: int
 

@@ -177,7 +177,7 @@ class Quarantine(TermPart):
         until_us = ctx.now_us + (self.settings.quarantine_ms * 1_000 << min(suspect.periods, MAX_DOUBLINGS))
         suspect.periods += 1
         since_us = failure.task.launched_us if before is None else before.since_us
-        suspect.blames[framework_id] = Blame(framework, failure, count, since_us, until_us)
+        suspect.blames[framework_id] = Blame(framework, failure, since_us, until_us)
         cause = f"{count} tasks in a row failed there quickly, while the same work succeeds on other hosts"
         self.journal.add(ctx, "agent-withheld", cause, agent_id, framework_id)
         ctx.warn("agent_withheld", agent=agent_id, framework=framework_id, text=cause)

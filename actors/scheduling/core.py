@@ -455,22 +455,12 @@ class SchedulerCore:
         bundle = resources, state.kinds.vector(resources)
         yield from (job.framework_id for job in state.tree.walk() if state.would_take(job, agent, bundle))
 
-    def shares(self, top_roles: tuple[str, ...] | None = None) -> list[tuple[Role, FrameworkId | None, int]]:
-        """Return (role, framework or None for the role itself, dominant share in millionths), in path order.
+    def role_shares(self, top_roles: tuple[str, ...] | None = None) -> dict[Role, int]:
+        """Return each role's dominant share in millionths, in path order.
 
         With `top_roles`, only these roles and those below them are included. The shares are unweighted, so that they
         can be compared with the weights.
         """
-        tree = self.state.tree
-        found = list[tuple[Role, FrameworkId | None, int]]()
-        for role, share in self.role_shares(top_roles).items():
-            node = tree.roles[role]
-            found.append((role, None, share))
-            found += [(role, name, tree.share_of(node.jobs[name].amounts)) for name in sorted(node.jobs)]
-        return found
-
-    def role_shares(self, top_roles: tuple[str, ...] | None = None) -> dict[Role, int]:
-        """Return the roles' part of `shares`, without visiting any framework."""
         self.state.refresh()
         tree = self.state.tree
         paths = tree.roles if top_roles is None else _subtrees(map(tree.roles.get, top_roles))

@@ -89,7 +89,7 @@ def build(agents: int, frameworks: int, roles: int) -> tuple[SchedulerCore, Naiv
             naive.hold(role, framework, HALVES[kind])
         for name, amount in total.scalars().items():
             naive.totals[name] = naive.totals.get(name, 0) + amount
-    ours.shares()  # sort the tree once the cluster is set up
+    ours.role_shares()  # sort the tree once the cluster is set up
     return ours, naive
 
 

@@ -178,14 +178,6 @@ class Counters(DictFile):
         return {part[0]: int(part[1]) for part in parts if len(part) == 2 and part[1].isdigit()}
 
 
-class Quota(BaseFileInterface):
-    """cpu.max: the quota (None for `max`) and the period, both in microseconds."""
-
-    def sanitize_get(self, value: str) -> tuple[int | None, int]:
-        quota, period = value.split()
-        return None if quota == "max" else int(quota), int(period)
-
-
 class Files(Controller):
     """A controller that never creates files. cgroupspy's tries to create a missing file, which the kernel rejects with
     a misleading EACCES."""
@@ -210,15 +202,10 @@ class CoreFiles(Files):
 
 class CpuFiles(Files):
     weight = cast("int", IntegerFile("cpu.weight"))
-    max = cast("tuple[int | None, int]", Quota("cpu.max"))
 
 
 class CpusetFiles(Files):
     cpus_effective = cast("set[int]", CommaDashSetFile("cpuset.cpus.effective", readonly=True))
-
-
-class MemoryFiles(Files):
-    max = cast("int | None", Maximum("memory.max"))
 
 
 class PidsFiles(Files):
@@ -238,7 +225,6 @@ class CgroupNode(Node):
         self.core = CoreFiles(self)
         self.cpu = CpuFiles(self)
         self.cpuset = CpusetFiles(self)
-        self.memory = MemoryFiles(self)
         self.pids = PidsFiles(self)
 
     @property

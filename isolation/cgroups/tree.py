@@ -122,10 +122,6 @@ class CgroupTree:
                 _remove_if_childless(team)
         return tuple(sorted(name.removeprefix("_") for name in found))
 
-    def remove(self) -> None:
-        """Kill every container and remove the tree."""
-        Cgroup("", self.directory).destroy()
-
 
 def make_tree(root: str = "", name: str = TREE) -> CgroupTree:
     """Create or reuse the agent's tree in its own subtree, or in `root`. Enables the NEEDED controllers and those of

@@ -159,14 +159,13 @@ class DockerContainerizer:
     """Runs containers in an engine. See protocol/ports.py for the port lifecycle.
 
     `volume_roots`: host directories that tasks may use as volumes. `pids_limit`: the default process limit; 0: none.
-    `engine` is for tests; otherwise `url` or DOCKER_HOST selects the engine.
+    `engine` is for tests; otherwise DOCKER_HOST selects the engine.
     """
 
     def __init__(
         self,
         work_dir: Path,
         executor_environment: Callable[[ContainerId], dict[str, str]] | None = None,
-        url: str = "",
         volume_roots: tuple[str, ...] = (),
         engine: Callable[[], Engine] | None = None,
         exit_repeat_us: int = EXIT_REPEAT_US,
@@ -179,7 +178,7 @@ class DockerContainerizer:
         self._registries = registries or RegistryOptions()
         self._work_dir = work_dir.absolute()
         self._executor_environment = executor_environment
-        self._open = engine or (lambda: open_engine(url))
+        self._open = engine or open_engine
         self._exit_repeat_us = exit_repeat_us
         self._key = agent_key(str(self._work_dir))
         roots = tuple(os.path.realpath(root) for root in volume_roots)

@@ -160,9 +160,6 @@ class OwnChildren:
     def pids(self) -> list[int]:
         return list(map(int, self._listing().split()))
 
-    def close(self) -> None:
-        os.close(self._descriptor)
-
 
 def marker_of(pid: int, prefix: bytes = MARKER_PREFIX) -> str | None:
     """The container id in the process's initial environment, if any."""

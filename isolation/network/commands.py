@@ -240,9 +240,6 @@ class NetworkHost:
 
     # -- tracked connections ------------------------------------------------------------------------------------------
 
-    def has_conntrack(self) -> bool:
-        return shutil.which("conntrack", path=self._path) is not None
-
     def connections(self) -> Iterator[Connection]:
         """The tracked IPv4 connections, read one by one because there may be millions. Raises NetworkError."""
         argv = ["conntrack", "-L", "-f", "ipv4"]

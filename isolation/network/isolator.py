@@ -496,7 +496,7 @@ class ConnectionSweeper:
         """Delete stale entries, if containers have changed. Blocks. Raises NetworkError."""
         changes = self._network.changes
         started_s = self._now_s()
-        if changes == self._swept_changes or started_s < self._next_s or not self._host.has_conntrack():
+        if changes == self._swept_changes or started_s < self._next_s or not self._host.has_program("conntrack"):
             return []
         census = Census(self._network.subnet, self._host.connections())
         self._next_s = (now_s := self._now_s()) + PAUSE_FACTOR * (now_s - started_s)

@@ -5,13 +5,12 @@ allocates the content. An oversized message therefore costs nothing and affects 
 field and the limit.
 
 Values that are also persisted (`Task`, `FrameworkInfo`, `Status` …) must stay readable, even if written before a limit
-existed. Their types therefore limit only the number of items, and generously. Their text lengths are listed in `JUDGED`
-and checked on arrival, by validation/rules.py or by the agent.
+existed. Their types therefore limit only the number of items, and generously. Their text lengths are checked on
+arrival, by validation/rules.py or by the agent. tests/structure/test_bounds.py lists those fields.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Annotated, TypeVar
 
 from msgspec import Meta
@@ -77,8 +76,6 @@ MAX_URIS = 1_000
 MAX_CARRIED_BYTES = 4 << 20
 """Total size of the files sent with one command. They pass through the master, and the agent stores them while the
 command runs."""
-MAX_ITEMS = 10_000
-"""Ranges, or items of a set, of one resource."""
 MAX_EXECUTOR_BYTES = 4 << 20
 """Data, arguments and environment of a custom executor: master and agent keep them for as long as it runs."""
 MAX_STATUS_CHARS = 10_000
@@ -87,63 +84,3 @@ MAX_REASON_CHARS = 2_000
 """The message in an agent's own status update; the rest is cut off. It can quote a task's files, such as an archive."""
 MAX_STATUS_BYTES = 4 << 20
 """The data for the framework in an executor's status update."""
-
-JUDGED: Mapping[str, int] = {
-    "AgentInfo.address": MAX_INFO_BYTES,
-    "AgentInfo.hostname": MAX_NAME_CHARS,
-    "AgentInfo.isolation": MAX_INFO_BYTES,
-    "AgentInfo.version": MAX_INFO_BYTES,
-    "AgentInfo.warning": MAX_INFO_BYTES,
-    "AgentInfo.work_dir": MAX_INFO_BYTES,
-    "Attribute.name": MAX_NAME_CHARS,
-    "Attribute.ranges": MAX_MANY,
-    "Attribute.text": MAX_INFO_BYTES,
-    "Attributes.entries": MAX_FEW,
-    "Command.argv": MAX_COMMAND_BYTES,
-    "Command.cwd": MAX_PATH_CHARS,
-    "Command.env": MAX_COMMAND_BYTES,
-    "Command.user": MAX_NAME_CHARS,
-    "ContainerSpec.image": MAX_PATH_CHARS + MAX_NAME_CHARS,
-    "ContainerSpec.network": MAX_NAME_CHARS,
-    "ContainerSpec.pull": MAX_NAME_CHARS,
-    "ContainerSpec.type": MAX_NAME_CHARS,
-    "ExecutorInfo.data": MAX_EXECUTOR_BYTES,
-    "ExecutorInfo.labels": MAX_LABELS_BYTES,
-    "ExecutorInfo.name": MAX_LABELS_BYTES,
-    "ExecutorInfo.source": MAX_LABELS_BYTES,
-    "FrameworkInfo.hostname": MAX_INFO_BYTES,
-    "FrameworkInfo.labels": MAX_INFO_BYTES,
-    "FrameworkInfo.name": MAX_NAME_CHARS,
-    "FrameworkInfo.principal": MAX_INFO_BYTES,
-    "FrameworkInfo.roles": MAX_NAME_CHARS,
-    "FrameworkInfo.user": MAX_NAME_CHARS,
-    "FrameworkInfo.webui_url": MAX_INFO_BYTES,
-    "PortMapping.protocol": MAX_NAME_CHARS,
-    "RLimit.kind": MAX_NAME_CHARS,
-    "Resource.items": MAX_ITEMS,
-    "Resource.name": MAX_NAME_CHARS,
-    "Resource.ranges": MAX_ITEMS,
-    "Resource.role": MAX_ID_CHARS,
-    "Resources.entries": MAX_FEW,
-    "Task.labels": MAX_LABELS_BYTES,
-    "Task.name": MAX_NAME_CHARS,
-    "TaskRow.labels": MAX_LABELS_BYTES,
-    "Uri.data": MAX_CARRIED_BYTES,
-    "Uri.output_file": MAX_PATH_CHARS,
-    "Uri.path": MAX_PATH_CHARS,
-    "Uri.sha256": MAX_NAME_CHARS,
-    "Volume.container_path": MAX_PATH_CHARS,
-    "Volume.host_path": MAX_PATH_CHARS,
-}
-"""Field -> maximum characters, bytes or items accepted. A shorter value may still be invalid."""
-
-PASSED_ON = frozenset(
-    {
-        *("Status.agent_id", "Status.container_id", "Status.executor_id", "Status.task_id"),
-        *("Status.after_update_id", "Status.update_id", "Status.data", "Status.message"),
-        "Status.labels",
-        *("Status.killed_by", "Task.data", "TaskReport.history", "TaskReport.labels", "TaskReport.name"),
-    }
-)
-"""Fields limited only by the message size. Data from an agent was checked when the agent received it
-(`ExecutorUpdate`), and `Task.data` belongs to the framework."""

@@ -68,11 +68,6 @@ class Faults:
         """Return the faults that have not occurred yet."""
         return self._world.plan.unmet()
 
-    def never_came(self) -> list[str]:
-        """Return the hosts that faults name and that were expected to start later, but have not."""
-        named = {name for fault in self.unmet() for name in faults.hosts_of(fault)}
-        return sorted(named - set(self._world.hosts))
-
     def check(self) -> None:
         """Raise ConfigError if a fault could never have struck, so that the test has proved less than it says.
 

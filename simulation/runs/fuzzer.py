@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import concurrent.futures
-import math
 import multiprocessing
 import os
 import subprocess
@@ -178,13 +177,6 @@ def shrink(
     shrinker = Shrinker(found.trial, found.broken, max_runs=max_runs, limit_s=limit_s, told=told)
     trial = shrinker.shrink()
     return FailingRun(trial, shrinker.broken, found.drawn, shrinker.runs, is_minimal=shrinker.is_minimal)
-
-
-def shrink_seed(
-    seed: int, max_runs: int = MAX_RUNS, told: Callable[[int, Trial], None] = lambda runs, best: None
-) -> FailingRun:
-    """Rerun a failing seed and shrink it, without a time limit. Raises InternalError if the failure does not recur."""
-    return shrink(as_drawn(seed), max_runs, told, limit_s=math.inf)
 
 
 def write_down(found: FailingRun, directory: Path = Path(DIRECTORY)) -> FailingRun:

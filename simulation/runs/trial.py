@@ -197,7 +197,6 @@ class TrialRun:
         self.error: AssertionError | None = None
         self.sim: SimCluster | None = None
         """None if the run failed before the agents were created."""
-        self.calm = False
         try:
             self.sim = trial.shape.build(self.plan, trial.seed)
             self.played = self.sim.play(trial.work)
@@ -222,7 +221,6 @@ class TrialRun:
         try:
             sim.world.run(max(0, min(elapsed_us, bad_us) - sim.world.elapsed_us))
             if elapsed_us > bad_us:
-                self.calm = True
                 sim.calm()
                 sim.world.run(elapsed_us - bad_us)
         except AssertionError as error:
@@ -231,7 +229,6 @@ class TrialRun:
     def _play(self, sim: SimCluster) -> None:
         sim.run(max(0.0, self.trial.bad_us / SECOND_US - sim.now_s))
         sim.check_promises()
-        self.calm = True
         if self.trial.cancels_jobs:
             self.played.cancel_jobs()
         try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from heapq import heapify, heappop, heappush
+from heapq import heapify, heappush
 from typing import Any
 
 START_US = 1_000_000_000 * 1_000_000
@@ -50,12 +50,3 @@ class Schedule:
         """Remove the calls for whose arguments `is_needless` holds."""
         self.heap[:] = [entry for entry in self.heap if not is_needless(entry[3])]
         heapify(self.heap)
-
-    def next_us(self) -> int | None:
-        """When the next call is due; None when nothing is left."""
-        return self.heap[0][0] if self.heap else None
-
-    def pop(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        """Remove and return the next call, and advance the clock to its time."""
-        self.now_us, _, call, args = heappop(self.heap)
-        return call, args

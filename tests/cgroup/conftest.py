@@ -48,12 +48,13 @@ def _patient_with_launchers(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def tree(_only_in_the_machine: None) -> Iterator[CgroupTree]:
     """The agent's tree, empty; whatever a test leaves in it is ended."""
+    from mesos_actor.isolation.cgroups.cgroup import Cgroup
     from mesos_actor.isolation.cgroups.tree import make_tree
 
     made = make_tree()
     assert made.names() == ()
     yield made
-    made.remove()
+    Cgroup("", made.directory).destroy()
     assert not Path(made.directory).exists()
 
 

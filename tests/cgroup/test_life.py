@@ -305,5 +305,5 @@ def test_given_root_with_processes_is_cleared_for_the_tree(tree: CgroupTree, run
 
     assert given.pids() == ()
     assert process.pid in CgroupNode(f"{given.directory}/{SELF}").core.procs
-    assert cgroup.node.memory.max == 64 * MIB
+    assert int(cgroup.node.read("memory.max")) == 64 * MIB
     given.destroy(kit.patience_s)

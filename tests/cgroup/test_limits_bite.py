@@ -93,7 +93,7 @@ def test_memory_is_resized_live(tree: CgroupTree, run: Run, kit: Kit) -> None:
     process = run(cgroup, "(head -c 60M /dev/zero; sleep 1000) | tail >/dev/null")
     kit.until(lambda: kit.usage(cgroup).memory_bytes > 50 * MIB, "50 MB")
     cgroup.apply(writes_of(Limits(mem_request_bytes=300 * MIB)))
-    assert cgroup.node.memory.max == 300 * MIB
+    assert int(cgroup.node.read("memory.max")) == 300 * MIB
     assert process.poll() is None
 
     cgroup.apply(writes_of(Limits(mem_request_bytes=32 * MIB)))

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.isolation.cgroups.cgroup import Cgroup
 from mesos_actor.isolation.cgroups.tree import make_tree
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.launcher import process_tree as tree
@@ -53,7 +54,7 @@ def job(monkeypatch: pytest.MonkeyPatch) -> Iterator[Job]:
         made = LimitedJob(Path(top))
         yield made
         made.end()
-        make_tree(name=tree_name(made.work_dir)).remove()
+        Cgroup("", make_tree(name=tree_name(made.work_dir)).directory).destroy()
 
 
 def test_each_task_has_its_own_limits_and_usage(job: Job) -> None:

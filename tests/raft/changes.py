@@ -13,11 +13,11 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.raft import CHANGING, UNCHANGED, WAITING, ChangeMasters
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.raft.log import read_identity
-from mesos_actor.raft.memory_files import MemoryFiles
 from mesos_actor.raft.replica import Replica
 from mesos_actor.simulation.cluster.masters import SimMaster, registry_of
 from mesos_actor.testing import SimCluster
 from tests.raft.faults import KINDS, Trial, setting
+from tests.raft.faulty_files import FaultyFiles
 from tests.raft.group import Group
 from tests.raft.wild import Wild, weather
 
@@ -27,7 +27,7 @@ from tests.raft.wild import Wild, weather
 def joined(group: Group, name: str) -> Replica:
     """Start a master with --join on an empty disk."""
     group.names = tuple(sorted({*group.names, name}))
-    group.files[name] = MemoryFiles()
+    group.files[name] = FaultyFiles()
     group.applied.setdefault(name, [])
     return group.start(name, "join")
 

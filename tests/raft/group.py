@@ -13,13 +13,15 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.raft import AppendEntries, LogEntry, Origin
 from mesos_actor.protocol.messages.registry import Command, FoundCluster, SetWeight
 from mesos_actor.raft.log import Identity, Journal, write_identity
-from mesos_actor.raft.memory_files import MemoryFiles
 from mesos_actor.raft.open_directory import Start, open_directory
-from mesos_actor.raft.pysyncobj_core import NO_OP, Timing
+from mesos_actor.raft.pysyncobj_core import Timing
 from mesos_actor.raft.replica import PeerMessage, Replica
 from mesos_actor.raft.snapshot import SnapshotStore
 from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, Result, encode_proposal
+from tests.raft.faulty_files import FaultyFiles
 
+NO_OP = b"\x01"
+"""What a new leader writes first (pysyncobj: _COMMAND_TYPE.NO_OP)."""
 TIMING = Timing()
 STEP_S = 0.01
 CLUSTER = ClusterId("cluster")
@@ -62,7 +64,7 @@ class Group:
         self.compact_entries, self.keep_entries, self.segment_bytes = compact_entries, keep_entries, segment_bytes
         self.timing = timing
         self.now_s = 1_000.0
-        self.files = {name: MemoryFiles() for name in self.names}
+        self.files = {name: FaultyFiles() for name in self.names}
         self.up: dict[str, Replica] = {}
         self.queue: list[Letter] = []
         """Everything on its way, in the order in which it was sent."""
@@ -302,7 +304,7 @@ class Lone:
 
     def __init__(self, members: tuple[str, ...] = MEMBERS, seed: int = 0, segment_bytes: int = 1 << 20) -> None:
         self.members = members
-        self.files = MemoryFiles()
+        self.files = FaultyFiles()
         self.now_s = 1_000.0
         self.seed = seed
         self.segment_bytes = segment_bytes
@@ -370,8 +372,8 @@ class Lone:
         return SnapshotStore(self.files)
 
 
-def _copied(files: MemoryFiles) -> MemoryFiles:
-    copy, unsynced = MemoryFiles(), files.unsynced_bytes()
+def _copied(files: FaultyFiles) -> FaultyFiles:
+    copy, unsynced = FaultyFiles(), files.unsynced_bytes()
     for name in files.names():
         data = files.read(name)
         copy.append(name, data[: len(data) - unsynced.get(name, 0)])

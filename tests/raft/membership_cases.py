@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mesos_actor.protocol.ids import Term
 from mesos_actor.protocol.messages.raft import RequestVote
-from mesos_actor.raft.memory_files import MemoryFiles
+from tests.raft.faulty_files import FaultyFiles
 from tests.raft.group import Group, Letter, founded
 
 
@@ -12,7 +12,7 @@ def replaced(group: Group, name: str) -> None:
     """Its disk is lost, and it begins with an empty one."""
     if name in group.up:
         group.crash(name)
-    group.files[name] = MemoryFiles()
+    group.files[name] = FaultyFiles()
     group.start(name, "replace")
 
 

@@ -31,8 +31,6 @@ from mesos_actor.raft import progress as progress_module
 from mesos_actor.raft import pysyncobj_core as engine_module
 from mesos_actor.raft import state_machine as machine_module
 from mesos_actor.raft.log import MAX_COMMAND_BYTES
-from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
-from mesos_actor.raft.pysyncobj_core import NO_OP
 from mesos_actor.raft.snapshot import Snapshot, SnapshotStore, encode_snapshot
 from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, encode_proposal
 from mesos_actor.simulation.world.host import SimOutlet
@@ -45,7 +43,8 @@ from tests.raft.danger_cases import (
     check_r13_acknowledgements_of_an_earlier_term_do_not_count,
     elected,
 )
-from tests.raft.group import CLUSTER, DISKS, Group, Letter, Lone, entry, founded
+from tests.raft.faulty_files import REPLACE_STEPS, Died, FaultyFiles
+from tests.raft.group import CLUSTER, DISKS, NO_OP, Group, Letter, Lone, entry, founded
 
 
 def deposed_with(group: Group, old: str, new: str, unacknowledged: int) -> list[OperationId]:
@@ -521,7 +520,7 @@ def test_r13_acknowledgements_of_an_earlier_term_do_not_count() -> None:
 # -- R14, R15: the disk -----------------------------------------------------------------------------------------------
 
 
-class _Mortal(MemoryFiles):
+class _Mortal(FaultyFiles):
     """Dies at its so manieth change."""
 
     left = 1 << 30
@@ -593,12 +592,12 @@ def test_r15_every_torn_write_leaves_a_log_that_opens() -> None:
     whole = lone.files.read(name)
     for kept in range(0, len(data) + 1, 2):
         for blank in (0, 40):
-            files = MemoryFiles()
+            files = FaultyFiles()
             for other in lone.files.names():
                 files.append(other, lone.files.read(other))
             files.sync()
             files.append(name, data)
-            files.crash({name: kept}, {name: bytes(blank)} if blank and kept < len(data) else None)
+            files.crash({name: kept}, torn={name: bytes(blank)} if blank and kept < len(data) else None)
             assert files.read(name)[: len(whole)] == whole
             lone.files = files
             found = lone.start().journal

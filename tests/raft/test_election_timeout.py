@@ -6,10 +6,10 @@ import pytest
 
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.raft import RequestVote, TakeOver, TransferLeadership
-from mesos_actor.raft.pysyncobj_core import NO_OP, Timing
+from mesos_actor.raft.pysyncobj_core import Timing
 from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.testing import NodeSettings, SimCluster, cluster
-from tests.raft.group import Group, Lone, entry
+from tests.raft.group import NO_OP, Group, Lone, entry
 from tests.raft.led_group import led
 from tests.repetitions import thorough
 

@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.errors import DiskFull, LocalError, StorageError
 from mesos_actor.raft.files import SECTOR_BYTES, DirectoryFiles, Files
-from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
 from tests.descriptors import open_descriptors, same_descriptors
+from tests.raft.faulty_files import REPLACE_STEPS, Died, FaultyFiles
 
 Open = Callable[[], Files]
 
@@ -27,7 +27,7 @@ Open = Callable[[], Files]
 def reopen(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Open]:
     """Each call ends the process that had the directory, without a crash of the host, and gives it to the next."""
     opened: list[Files] = []
-    memory = MemoryFiles()
+    memory = FaultyFiles()
 
     def reopen() -> Files:
         if opened:
@@ -411,7 +411,7 @@ def test_a_closed_directory_takes_nothing(directory: DirectoryFiles) -> None:
 
 
 def test_a_crash_takes_what_was_not_synced() -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     files.append("a", b"safe")
     files.sync()
     files.append("a", b"lost")
@@ -425,7 +425,7 @@ def test_a_crash_takes_what_was_not_synced() -> None:
 
 
 def test_a_crash_may_leave_a_piece_of_it() -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     files.append("a", b"safe")
     files.sync()
     files.append("a", b"lost")
@@ -439,7 +439,7 @@ def test_a_crash_may_leave_a_piece_of_it() -> None:
 
 @given(seed=st.integers(0, 99))
 def test_a_torn_write_leaves_any_prefix_or_any_sectors(seed: int) -> None:
-    files, written = MemoryFiles(), b"12" + b"x" * 1_500
+    files, written = FaultyFiles(), b"12" + b"x" * 1_500
     files.append("a", b"12")
     files.sync()
     files.append("a", written[2:])
@@ -456,7 +456,7 @@ def test_a_torn_write_leaves_any_prefix_or_any_sectors(seed: int) -> None:
 @pytest.mark.parametrize("before", [b"", b"old"])
 @pytest.mark.parametrize("step", REPLACE_STEPS)
 def test_a_replacement_that_is_killed_leaves_the_old_or_the_new(step: str, before: bytes) -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     if before:
         files.replace("a", before)
     files.die_in_replace = step
@@ -471,7 +471,7 @@ def test_a_replacement_that_is_killed_leaves_the_old_or_the_new(step: str, befor
 
 
 def test_removals_come_back_the_last_first() -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     for name in "abc":
         files.replace(name, b"x")
     for name in "abc":
@@ -482,7 +482,7 @@ def test_removals_come_back_the_last_first() -> None:
 
 
 def test_removals_are_safe_once_the_directory_is() -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     files.replace("a", b"x")
     files.remove("a")
     files.append("b", b"x")
@@ -493,7 +493,7 @@ def test_removals_are_safe_once_the_directory_is() -> None:
 
 
 def test_a_full_memory_refuses_until_there_is_room() -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     files.append("log-1", b"safe")
     files.full, files.reserve = True, 1
     files.append("log-1", b"-1")
@@ -506,7 +506,7 @@ def test_a_full_memory_refuses_until_there_is_room() -> None:
 
 
 def test_a_memory_that_is_full_in_the_sync_keeps_nothing_of_it() -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     files.append("log-1", b"safe")
     files.sync()
     files.full = files.full_at_sync = True
@@ -520,7 +520,7 @@ def test_a_memory_that_is_full_in_the_sync_keeps_nothing_of_it() -> None:
 
 
 def test_replacing_on_a_full_disk_leaves_the_old_file() -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     files.replace("a", b"old")
     files.full = True
     with pytest.raises(StorageError, match="free some space"):
@@ -533,7 +533,7 @@ def test_the_owner_is_told_of_syncs_before_they_are_safe() -> None:
     def die() -> None:
         raise Died
 
-    files = MemoryFiles(on_sync=die)
+    files = FaultyFiles(on_sync=die)
     files.append("a", b"x")
     for call in (files.sync, lambda: files.replace("b", b"x")):
         with pytest.raises(Died):
@@ -544,7 +544,7 @@ def test_the_owner_is_told_of_syncs_before_they_are_safe() -> None:
 
 
 def test_a_changed_byte_stays_changed() -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     files.replace("a", b"abc")
     files.corrupt("a", 1, 0x20)
     files.crash()

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesos_actor.raft.log import Entry, Identity, Journal
-from mesos_actor.raft.memory_files import Died, MemoryFiles
+from tests.raft.faulty_files import Died, FaultyFiles
 from tests.repetitions import thorough
 
 ME = Identity("a", ("a", "b", "c"), "0123456789abcdef" * 2)
@@ -18,7 +18,7 @@ SEGMENT_BYTES = 620
 """Header and two or three records."""
 
 
-class Mortal(MemoryFiles):
+class Mortal(FaultyFiles):
     """Dies after so many more calls that change something; `sync` counts twice, before and after."""
 
     def __init__(self) -> None:
@@ -150,7 +150,7 @@ class Bench:
         kept = {name: keep % (tail + 1) for name, tail in files.unsynced_bytes().items()}
         garbage = {name: bytes(torn % 40) for name in kept}
         holes = {name: [sector for sector in range(40) if torn >> (sector % 9) & 1] for name in kept}
-        files.crash(kept, garbage, min(undo, len(files._removed)), holes if torn % 2 else None)
+        files.crash(kept, holes if torn % 2 else None, torn=garbage, undo_removals=min(undo, len(files._removed)))
         self.journal = Journal.open(files, ME, SEGMENT_BYTES)
         shown = [state for state in self.states if state.is_shown_by(self.journal, self.base)]
         assert shown, "a log that never was"

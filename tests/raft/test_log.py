@@ -16,20 +16,20 @@ from mesos_actor.raft import log as journal_module
 from mesos_actor.raft import segment as segment_module
 from mesos_actor.raft.files import DirectoryFiles
 from mesos_actor.raft.log import MAX_COMMAND_BYTES, Entry, Identity, Journal, read_identity, write_identity
-from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
 from mesos_actor.raft.segment import HEADER_BYTES, MAX_VOTE_BYTES, EntryRecord, encode_record, segment_name
 from mesos_actor.runtime.storage.high_water import encode_mark
+from tests.raft.faulty_files import REPLACE_STEPS, Died, FaultyFiles
 
 ME = Identity("10.0.0.1:5050", ("10.0.0.1:5050", "10.0.0.2:5050"), "0123456789abcdef" * 2, founding=True)
 FIRST = segment_name(1)
 
 
-def begun(segment_bytes: int = 1 << 20) -> tuple[MemoryFiles, Journal]:
-    files = MemoryFiles()
+def begun(segment_bytes: int = 1 << 20) -> tuple[FaultyFiles, Journal]:
+    files = FaultyFiles()
     return files, Journal.create(files, ME, segment_bytes)
 
 
-def filled(entries: int, segment_bytes: int = 1 << 20, a_sync: int = 1) -> tuple[MemoryFiles, Journal]:
+def filled(entries: int, segment_bytes: int = 1 << 20, a_sync: int = 1) -> tuple[FaultyFiles, Journal]:
     """A log of the entries from 2 on, so many of them with a sync each time."""
     files, journal = begun(segment_bytes)
     journal.setCurrentTerm(1, ME.member)
@@ -216,7 +216,7 @@ def test_a_term_and_a_vote_are_never_taken_back() -> None:
 @pytest.mark.parametrize("at_sync", [False, True])
 @pytest.mark.parametrize("segment_bytes", [1, 1 << 20])
 def test_what_a_full_disk_had_no_room_for_is_written_when_it_has(segment_bytes: int, at_sync: bool) -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     files.full_at_sync = at_sync
     journal = Journal.create(files, ME, segment_bytes)
     for index in range(2, 12):
@@ -312,7 +312,7 @@ def test_a_log_begins_anew_behind_a_snapshot() -> None:
 
 
 def test_identity_comes_back() -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     assert read_identity(files) is None
     write_identity(files, ME)
     files.crash()
@@ -322,7 +322,7 @@ def test_identity_comes_back() -> None:
 
 @pytest.mark.parametrize("step", REPLACE_STEPS)
 def test_an_identity_is_the_old_or_the_new_one(step: str) -> None:
-    files, new = MemoryFiles(), msgspec.structs.replace(ME, founding=False)
+    files, new = FaultyFiles(), msgspec.structs.replace(ME, founding=False)
     write_identity(files, ME)
     files.die_in_replace = step
     with pytest.raises(Died):
@@ -333,7 +333,7 @@ def test_an_identity_is_the_old_or_the_new_one(step: str) -> None:
 
 
 def test_a_damaged_identity_is_refused() -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     write_identity(files, ME)
     for offset in range(len(files.read("identity"))):
         files.corrupt("identity", offset, 1)
@@ -376,9 +376,9 @@ def test_a_log_is_never_begun_over_another_nor_missed() -> None:
 def test_an_invalid_storage_id_is_refused() -> None:
     wrong = msgspec.structs.replace(ME, storage_id="0123")
     with pytest.raises(LocalError, match="32 hex digits"):
-        Journal.create(MemoryFiles(), wrong)
+        Journal.create(FaultyFiles(), wrong)
     with pytest.raises(LocalError, match="32 hex digits"):
-        write_identity(MemoryFiles(), wrong)
+        write_identity(FaultyFiles(), wrong)
 
 
 def test_the_log_of_another_disk_is_refused() -> None:
@@ -445,7 +445,7 @@ def test_a_record_in_the_middle_is_not_passed_over() -> None:
         Journal.open(files, ME)
 
 
-def _interrupted(entries: int, holes: set[int]) -> tuple[MemoryFiles, Journal, int]:
+def _interrupted(entries: int, holes: set[int]) -> tuple[FaultyFiles, Journal, int]:
     """The power went while the last `entries` of 200 bytes were written in one go; their index before that."""
     files, journal = filled(5)
     before = journal.last_index
@@ -556,7 +556,7 @@ def test_a_whole_vote_that_is_gone_is_missed() -> None:
         Journal.open(files, ME)
 
 
-def _with_record(record: msgspec.Struct) -> MemoryFiles:
+def _with_record(record: msgspec.Struct) -> FaultyFiles:
     files, journal = filled(3)
     seed = journal._segments[0].header.seed
     files.append(FIRST, encode_record(record, seed, len(files.read(FIRST))))  # type: ignore[arg-type]
@@ -593,7 +593,7 @@ def test_a_command_that_looks_like_a_record_is_none() -> None:
     assert Journal.open(files, ME).last_index == 4
 
 
-def _die_at_sync(files: MemoryFiles, journal: Journal) -> None:
+def _die_at_sync(files: FaultyFiles, journal: Journal) -> None:
     def die() -> None:
         raise Died
 
@@ -601,7 +601,7 @@ def _die_at_sync(files: MemoryFiles, journal: Journal) -> None:
     journal.sync()
 
 
-def _prepared() -> tuple[MemoryFiles, Journal]:
+def _prepared() -> tuple[FaultyFiles, Journal]:
     """Three segments, the last of which voids an entry and ends with a vote."""
     files, journal = filled(22, segment_bytes=800, a_sync=3)
     journal.deleteEntriesFrom(len(journal) - 2)
@@ -612,7 +612,7 @@ def _prepared() -> tuple[MemoryFiles, Journal]:
     return files, journal
 
 
-def _outcome(files: MemoryFiles, expected: list[Entry], name: str, offset: int, xor: int) -> str:
+def _outcome(files: FaultyFiles, expected: list[Entry], name: str, offset: int, xor: int) -> str:
     """What becomes of the log with one changed byte: `refused`, or `cut` when only the last record is gone."""
     data = files.read(name)
     files.corrupt(name, offset % len(data), xor)
@@ -699,7 +699,7 @@ def test_a_large_log_is_replayed_whole(tmp_path: Path) -> None:
 
 
 def test_an_identity_from_before_members_could_change_is_that_of_a_member() -> None:
-    files, older = MemoryFiles(), msgspec.defstruct("Older", ["member", "members", "storage_id"], array_like=True)
+    files, older = FaultyFiles(), msgspec.defstruct("Older", ["member", "members", "storage_id"], array_like=True)
     write_identity(files, cast(Identity, older(ME.member, ME.members, ME.storage_id)))
 
     identity = read_identity(files)

@@ -17,13 +17,13 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.raft.backup import Backup, decode_backup, encode_backup
 from mesos_actor.raft.files import DirectoryFiles
 from mesos_actor.raft.log import Identity, Journal, read_identity, write_identity
-from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
 from mesos_actor.raft.node import RegistryPort
 from mesos_actor.raft.offline import export_directory, import_directory
 from mesos_actor.raft.open_directory import Start, names_of, open_directory
 from mesos_actor.raft.snapshot import Snapshot, SnapshotStore
 from mesos_actor.raft.state_machine import RegistryStateMachine
 from mesos_actor.testing import NodeSettings, SimCluster, cluster
+from tests.raft.faulty_files import REPLACE_STEPS, Died, FaultyFiles
 from tests.raft.group import DISKS, Group, Letter, Lone, NotSoon, entry, founded
 from tests.raft.membership_cases import check_a_learner_has_no_vote_and_does_not_campaign, replaced
 
@@ -110,7 +110,7 @@ def test_founding_goes_on_after_crashes_of_all() -> None:
 def test_a_wiped_member_that_is_initialized_again_says_what_to_do() -> None:
     group = founded(3)
     group.crash("c")
-    group.files["c"] = MemoryFiles()
+    group.files["c"] = FaultyFiles()
     group.start("c", "initialize")
     with pytest.raises(StorageError, match=r"existing cluster cluster, .* start it with --replace on an empty"):
         group.run(5)
@@ -122,7 +122,7 @@ def test_a_wiped_member_never_votes_under_its_old_name() -> None:
     """It asks nobody, and its word counts for nothing, while the messages that would stop it are lost."""
     group = founded(3)
     group.crash("c")
-    group.files["c"] = MemoryFiles()
+    group.files["c"] = FaultyFiles()
     group.start("c", "initialize")
     group.crash("b")
     group.lose = lambda letter: isinstance(letter.message, Hello)
@@ -404,7 +404,7 @@ def test_a_learner_with_another_list_takes_that_of_the_log() -> None:
     group = founded(3)
     group.crash("c")
     names, group.names = group.names, ("a", "c", "x")
-    group.files["c"] = MemoryFiles()
+    group.files["c"] = FaultyFiles()
     learner = group.start("c", "replace")
     group.names = names
     while learner.members.names != names:
@@ -421,7 +421,7 @@ def test_a_founder_that_was_wiped_is_nobodys() -> None:
     for name in "ab":
         group.restart(name)  # what they have heard is on their disks
     group.crash("c")
-    group.files["c"] = MemoryFiles()
+    group.files["c"] = FaultyFiles()
     group.start("c", "initialize")
     with pytest.raises(StorageError, match=r"another disk \(\w{8}\) of this master, c, which was initialized twice"):
         group.run(5)
@@ -436,7 +436,7 @@ def test_a_founder_never_takes_another_disk_for_the_same() -> None:
     group.run(1)
     first = group.up["a"].members.disk_of("c")
     group.crash("c")
-    group.files["c"] = MemoryFiles()
+    group.files["c"] = FaultyFiles()
     group.start("c", "initialize")
     with pytest.raises(StorageError, match="empty the directories of all masters and begin again with --initialize"):
         group.run(5)
@@ -508,33 +508,33 @@ def test_what_the_lost_disk_had_acknowledged_does_not_count_again() -> None:
 
 def test_a_single_master_cannot_be_replaced() -> None:
     with pytest.raises(ConfigError, match="a single master has nobody to learn from"):
-        open_directory(MemoryFiles(), "single", ("single",), "replace", SEGMENT, random.Random(1))
+        open_directory(FaultyFiles(), "single", ("single",), "replace", SEGMENT, random.Random(1))
 
 
 # -- what does not fit ------------------------------------------------------------------------------------------------
 
 
-def begin(files: MemoryFiles, me: str = "a", members: tuple[str, ...] = ("a", "b", "c")) -> None:
+def begin(files: FaultyFiles, me: str = "a", members: tuple[str, ...] = ("a", "b", "c")) -> None:
     open_directory(files, me, members, "initialize", SEGMENT, random.Random(1))
 
 
 @pytest.mark.parametrize("members", [("a", "b"), ("a", "b", "c", "d", "e"), ("a", "b", "x")])
 def test_a_changed_list_of_founders_is_refused(members: tuple[str, ...]) -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     begin(files)
     with pytest.raises(ConfigError, match=r"belongs to a of a,b,c.*masters add and remove"):
         open_directory(files, "a", members, "open", SEGMENT, random.Random(1))
 
 
 def test_another_masters_directory_is_refused() -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     begin(files)
     with pytest.raises(ConfigError, match="was started as b"):
         open_directory(files, "b", ("a", "b", "c"), "open", SEGMENT, random.Random(1))
 
 
 def test_a_copy_of_a_masters_directory_is_refused_unless_it_was_moved() -> None:
-    files, members = MemoryFiles(), ("a", "b", "c")
+    files, members = FaultyFiles(), ("a", "b", "c")
     begin(files)
 
     def open_at(location: Location, start: Start = "open") -> Location:
@@ -579,7 +579,7 @@ def test_a_master_of_another_cluster_is_not_heard() -> None:
 
 @pytest.mark.parametrize("how", ["initialize", "replace"])
 def test_a_directory_that_is_there_is_not_begun_again(how: str) -> None:
-    files = MemoryFiles()
+    files = FaultyFiles()
     begin(files)
     with pytest.raises(ConfigError, match=f"leave out --{how}"):
         open_directory(files, "a", ("a", "b", "c"), how, SEGMENT, random.Random(1))  # type: ignore[arg-type]
@@ -587,7 +587,7 @@ def test_a_directory_that_is_there_is_not_begun_again(how: str) -> None:
 
 def test_an_empty_directory_is_not_opened() -> None:
     with pytest.raises(ConfigError, match="there is no registry in this work directory"):
-        open_directory(MemoryFiles(), "a", ("a", "b", "c"), "open", SEGMENT, random.Random(1))
+        open_directory(FaultyFiles(), "a", ("a", "b", "c"), "open", SEGMENT, random.Random(1))
 
 
 def test_two_processes_do_not_share_a_directory(tmp_path: Path) -> None:
@@ -607,7 +607,7 @@ def test_a_first_start_that_was_cut_short_is_begun_again() -> None:
             raise Died
 
     for at in range(10):
-        files = MemoryFiles()
+        files = FaultyFiles()
         left = iter(range(at, -1, -1))
         files.on_sync = dies
         try:
@@ -622,7 +622,7 @@ def test_a_first_start_that_was_cut_short_is_begun_again() -> None:
     else:
         raise AssertionError("it never lived to its end")
     for step in REPLACE_STEPS[:-1]:
-        files = MemoryFiles()
+        files = FaultyFiles()
         files.die_in_replace = step
         with pytest.raises(Died):
             begin(files)
@@ -656,7 +656,7 @@ def keyed(fingerprints: dict[int, str], compact: int = 1 << 30, seed: int = 1) -
             return port
 
         master.crash()
-        master.host.files = MemoryFiles()
+        master.host.files = FaultyFiles()
         master.host._ports["registry"] = (open_keyed, False)
     for master in sim.masters:
         master.start()
@@ -745,8 +745,8 @@ def backup(weight_milli: int = 5_000, cluster_id: str = "old") -> Backup:
     return decode_backup(encode_backup(records, 40, 7, 1_000))
 
 
-def in_memory(path: Path) -> MemoryFiles:
-    files, real = MemoryFiles(), DirectoryFiles(path)
+def in_memory(path: Path) -> FaultyFiles:
+    files, real = FaultyFiles(), DirectoryFiles(path)
     for name in real.names():
         files.append(name, real.read(name))
     files.sync()

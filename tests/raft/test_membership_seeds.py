@@ -14,7 +14,7 @@ import pytest
 from mesos_actor.protocol.errors import StorageError
 from mesos_actor.raft.leader import Leadership
 from mesos_actor.raft.membership import Membership
-from mesos_actor.raft.memory_files import MemoryFiles
+from tests.raft.faulty_files import FaultyFiles
 from tests.raft.group import Group, NotSoon, founded
 from tests.repetitions import thorough
 
@@ -30,7 +30,7 @@ class Story:
         size = self.rng.choice((3, 3, 5))
         self.group = founded(size, seed, keep_entries=self.rng.choice((0, 3, 100)))
         self.led: dict[int, str] = {}
-        self.former: dict[str, MemoryFiles] = {}
+        self.former: dict[str, FaultyFiles] = {}
         """The disk that was thought lost, of a master that has another one now."""
         self.record: dict[str, str] = {}
         """The disk that speaks for each master, by whoever has ever applied most."""
@@ -89,7 +89,7 @@ class Story:
         self.group.crash(name)
         if keep:
             self.former[name] = self.group.files[name]
-        self.group.files[name] = MemoryFiles()
+        self.group.files[name] = FaultyFiles()
         self.group.start(name, "replace")
 
     def hide(self, name: str) -> None:

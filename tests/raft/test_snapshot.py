@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.errors import InternalError, LocalError, PeerError, StorageError
 from mesos_actor.raft import snapshot as module
-from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
 from mesos_actor.raft.snapshot import (
     MAX_SNAPSHOT_BYTES,
     Assembly,
@@ -22,12 +21,13 @@ from mesos_actor.raft.snapshot import (
     snapshot_name,
 )
 from mesos_actor.runtime.storage.checksummed import seal
+from tests.raft.faulty_files import REPLACE_STEPS, Died, FaultyFiles
 
 A, B, C = (Snapshot(index, 3, b"state %d" % index) for index in (20, 40, 60))
 
 
-def kept(*snapshots: Snapshot) -> MemoryFiles:
-    files = MemoryFiles()
+def kept(*snapshots: Snapshot) -> FaultyFiles:
+    files = FaultyFiles()
     for snapshot in snapshots:
         SnapshotStore(files).save(snapshot)
     return files
@@ -37,7 +37,7 @@ def kept(*snapshots: Snapshot) -> MemoryFiles:
 
 
 def test_a_new_store_has_no_snapshot() -> None:
-    assert SnapshotStore(MemoryFiles()).load() == (None, False)
+    assert SnapshotStore(FaultyFiles()).load() == (None, False)
 
 
 def test_the_newest_comes_back_and_two_are_kept() -> None:

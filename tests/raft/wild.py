@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.raft import Vote
 from mesos_actor.raft import progress as progress_module
-from mesos_actor.raft.memory_files import MemoryFiles
 from mesos_actor.raft.pysyncobj_core import Timing
 from mesos_actor.raft.replica import Replica
+from tests.raft.faulty_files import FaultyFiles
 from tests.raft.group import TIMING, Group, Letter, founded
 
 STEPS = 2_500
@@ -152,7 +152,7 @@ class Wild:
             group.queue += late  # the next process gets them
             if self.weather.wipe and not self._wiped and rng.random() < 0.3:
                 self._wiped = name
-                group.files[name] = MemoryFiles()
+                group.files[name] = FaultyFiles()
                 group.start(name, "replace")
                 return
         if rng.random() < 0.6 or len(group.up) * 2 < len(group.names):

@@ -15,7 +15,12 @@ class LaneWorld(SimSubmitter):
         self, seed: int = 0, agents: int = 2, retries: int = 0, plan: Plan | None = None, near: bool = False
     ) -> None:
         self.sim = cluster(agents, seed, plan, "cpus:1;mem:1024", runs=lambda _launch: Run(duration_us=10**10))
+        self.sent_bytes = 0
         super().__init__(self.sim, random.Random(seed), retries, near)
+
+    def send(self, name: str, frame: bytes) -> None:
+        self.sent_bytes += len(frame)
+        super().send(name, frame)
 
     def finish(self, within_s: float = 60) -> None:
         """Invariant: every call is settled in the end."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import concurrent.futures
+import math
 import multiprocessing
 import statistics
 from pathlib import Path
@@ -18,7 +19,7 @@ from typing import NamedTuple
 
 import pytest
 
-from mesos_actor.simulation.runs.fuzzer import play_seed, shrink_seed
+from mesos_actor.simulation.runs import fuzzer
 from mesos_actor.simulation.runs.replay import Replay
 from tests.simulation import bugs
 
@@ -54,12 +55,12 @@ def _spread(numbers: list[int]) -> str:
 def find(start: int) -> int | None:
     """Return the first failing seed from `start` on, or None if none of MOST_RUNS seeds fails."""
     seeds = range(start, start + MOST_RUNS)
-    return next((seed for seed in seeds if play_seed(seed).broken is not None), None)
+    return next((seed for seed in seeds if fuzzer.play_seed(seed).broken is not None), None)
 
 
 def shrink(bug: str, seed: int) -> Replay:
     """Return the smallest run found that fails in the same way."""
-    found = shrink_seed(seed)
+    found = fuzzer.shrink(fuzzer.as_drawn(seed), limit_s=math.inf)
     return Replay(broken=found.broken, trial=found.trial, bug=bug)
 
 

@@ -23,6 +23,13 @@ from tests.simulation.lane_world import LaneWorld
 SECOND_US = 1_000_000
 
 
+def lose_power(worker: SimWorker) -> None:
+    """Reboot the worker's machine. Its files lose their content, which was never synced."""
+    worker.agent.crash(machine=True)
+    worker.files.update(dict.fromkeys(worker.files, b""))
+    worker.agent.start()
+
+
 def warm(**options: Any) -> LaneWorld:
     """Return a world in which every agent has a lane task, and calls are known to be short."""
     world = LaneWorld(**options)
@@ -81,7 +88,7 @@ def test_a_journal_is_not_trusted_after_a_reboot() -> None:
     world.sim.world.cut(world.host.name, worker.agent.name)
     worker.host.crash()
     world.sim.until(lambda: bool(world.framework.lane_tasks.ended))
-    worker.lose_power()
+    lose_power(worker)
     world.sim.world.heal()
     world.finish()
 
@@ -96,7 +103,7 @@ def test_a_call_that_was_a_task_is_not_repeated_after_a_reboot(reported: bool) -
     if reported:
         world.workers["calls-0"].host.crash()
         world.sim.until(lambda: bool(world.framework.lost_calls))
-    world.workers["calls-0"].lose_power()
+    lose_power(world.workers["calls-0"])
     world.finish()
 
     assert world.lost() == [0]
@@ -108,7 +115,7 @@ def test_a_call_is_not_repeated_after_a_power_cut_that_leaves_no_trace_of_its_wo
     world.submit(1, took_us=SECOND_US)
     world.sim.until(lambda: bool(world.starts))
     world.workers["calls-0"].files.clear()
-    world.workers["calls-0"].lose_power()
+    lose_power(world.workers["calls-0"])
     world.finish()
 
     assert world.lost() == [0]
@@ -329,7 +336,7 @@ def test_a_local_call_is_lost_only_if_its_process_has_read_it(after_s: float, is
     (number,) = world.submit(1, took_us=SECOND_US)
     world.sim.run(after_s)
     worker = world.workers["calls-0"]
-    (worker.host.crash if fault == "worker" else worker.lose_power)()
+    (worker.host.crash if fault == "worker" else partial(lose_power, worker))()
     world.finish()
 
     assert world.lost() == [number] * is_lost
@@ -367,7 +374,7 @@ def test_random_faults_break_no_invariant(seed: int) -> None:
             worker = rng.choice(workers)
             faults: list[Callable[[], None]] = [
                 worker.host.crash,
-                worker.lose_power,
+                partial(lose_power, worker),
                 worker.agent.crash,
                 sim.master.crash,
             ]

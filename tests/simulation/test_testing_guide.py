@@ -40,9 +40,7 @@ def test_every_invariant_and_every_fault_is_explained() -> None:
     sources = "".join(path.read_text() for path in (ROOT / "simulation").rglob("*.py"))
     listed = re.findall(r"`([a-z]+(?:-[a-z]+)+)`", "".join(re.findall(r"^\| `.*?\|", INVARIANTS_PAGE, re.MULTILINE)))
     faults = [
-        name
-        for name in vars(Faults)
-        if not name.startswith("_") and name not in ("add", "host", "unmet", "never_came", "check")
+        name for name in vars(Faults) if not name.startswith("_") and name not in ("add", "host", "unmet", "check")
     ]
 
     assert [kind.name for kind in INVARIANTS if kind.name not in listed] == []

@@ -12,6 +12,7 @@ import pytest
 
 from mesos_actor.actors import agent, executor, master
 from mesos_actor.actors.composition import marked
+from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.framework_parts import driver
 from mesos_actor.actors.leader_term import PARTS
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
@@ -56,14 +57,15 @@ def _port_modules() -> Iterator[ModuleType]:
 def test_it_is_declared_who_may_send_each_message() -> None:
     """A handler that names no sender, or a message that nobody takes, would be a hole that nobody sees."""
     master_parts = (master.Master, *PARTS, *MASTER_EXTENSIONS, Mailer)
-    handlers = agent.Agent(SETTINGS)._parts.messages.values()
+    framework = driver.FrameworkActor(Framework(), SETTINGS.masters)
+    handlers = [*agent.Agent(SETTINGS)._parts.messages.values(), *framework._parts.messages.values()]
     composed = [type(handler.__self__) for _, handler in handlers if isinstance(handler, MethodType)]
-    agent_parts = (*composed, *http_agent.PARTS, Accountant, Saver, WorkdirRelay)
-    framework_parts = (driver.FrameworkActor, *driver.PARTS, executor.ExecutorActor, SchedulerRunner, HostedScheduler)
+    agent_parts = (*http_agent.PARTS, Accountant, Saver, WorkdirRelay)
+    framework_parts = (driver.FrameworkActor, executor.ExecutorActor, SchedulerRunner, HostedScheduler)
     gateway_parts = (gateway.MasterGateway, *gateway.PARTS, HttpFramework)
 
     senders = dict.fromkeys(get_args(Command), Sender.PORT)  # these reach the registry inside Propose
-    for part in (*master_parts, *agent_parts, *framework_parts, *gateway_parts):
+    for part in (*master_parts, *composed, *agent_parts, *framework_parts, *gateway_parts):
         for _, method in marked(part):
             for kind in getattr(method, "__handles__", ()):
                 senders[kind] = method.__sender__

@@ -255,7 +255,7 @@ def test_a_record_is_no_message(record: Record) -> None:
 def full_frame(count: int) -> bytes:
     one = codec.Batch()
     one.add("master", "a", "", Ping(Term(1)))
-    return codec.encode_header(Node("peer:1"), 5, 1, count) + one.envelopes() * count
+    return codec.encode_header(Node("peer:1"), 5, 1, count) + bytes(one._envelopes) * count
 
 
 def test_a_batch_of_many_small_messages_is_full_before_a_receiver_minds() -> None:

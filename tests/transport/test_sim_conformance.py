@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from heapq import heappop
 
 import msgspec
 
@@ -39,17 +40,21 @@ class SimPair(Pair):
     def run_until(self, true: Callable[[], bool]) -> None:
         end_us = self._schedule.now_us + PATIENCE_US
         while not true():
-            due_us = self._schedule.next_us()
+            due_us = self._next_us()
             assert due_us is not None and due_us < end_us, f"waited in vain: {self._network.counts}"
             self._step()
 
     def settle(self) -> None:
         end_us = self._schedule.now_us + SETTLED_US
-        while (due_us := self._schedule.next_us()) is not None and due_us <= end_us:
+        while (due_us := self._next_us()) is not None and due_us <= end_us:
             self._step()
 
+    def _next_us(self) -> int | None:
+        heap = self._schedule.heap
+        return heap[0][0] if heap else None
+
     def _step(self) -> None:
-        call, args = self._schedule.pop()
+        self._schedule.now_us, _, call, args = heappop(self._schedule.heap)
         call(*args)
 
     def cut(self) -> None:

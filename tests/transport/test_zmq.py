@@ -103,12 +103,12 @@ def test_a_full_socket_is_tried_again_and_order_kept(world: ZmqWorld, keys: Keys
     for n in range(50):  # 20 MB: more than the kernel holds for a connection
         client.send(address(master.node, "master"), Ping(Term(n)), bulk(400_000))
         master.send(sender, Ping(Term(n)))
-    assert client.transport.queued_messages(master.node) > 0
+    assert client.transport._links[master.node].queued_messages > 0
     world.run_until(lambda: len(master.delivered) == 101 and len(client.delivered) == 50)
 
     assert [m for m in master.messages if isinstance(m, Ping)] == pings(50)
     assert client.messages == pings(50)
-    assert client.transport.queued_messages(master.node) == 0
+    assert client.transport._links[master.node].queued_messages == 0
 
 
 def test_past_the_bound_the_newest_is_dropped_and_counted(world: ZmqWorld, keys: Keys) -> None:

@@ -50,7 +50,7 @@ def send_frame(world: ZmqWorld, flooder: ZmqEnd, count: int) -> None:
     one = Batch()
     one.add("master", "flood", "", Teardown(FrameworkId("")))
     header = encode_header(flooder.node, dialled.outgoing.epoch, dialled.outgoing.stamp(), count)
-    dialled.socket.send(header + one.envelopes() * count)
+    dialled.socket.send(header + bytes(one._envelopes) * count)
 
 
 def test_a_frame_of_too_many_messages_ends_the_link_and_says_why(world: ZmqWorld, keys: Keys, bob: Keys) -> None:

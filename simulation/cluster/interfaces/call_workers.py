@@ -64,7 +64,6 @@ class SimSubmitter:
         """Probability that a frame is lost; likewise that it is repeated, and that it is overtaken."""
         self.announces = True
         """Whether workers tell their addresses without being asked."""
-        self.sent_bytes = 0
         self.submitted = 0
         self.starts: Counter[int] = Counter()
         self.task_ids: dict[int, str] = {}
@@ -179,7 +178,6 @@ class SimSubmitter:
         del self._links[name]
 
     def send(self, name: str, frame: bytes) -> None:
-        self.sent_bytes += len(frame)
         self._carry(name, frame, self.workers[name].on_frame)
 
     def reply(self, name: str, reply: Reply) -> None:
@@ -354,12 +352,6 @@ class SimWorker(Executor):
         self.lane_tasks.pop(task_id, None)
         self.post((task_id, state, "", result))
         wake(self.host, "executor", self)
-
-    def lose_power(self) -> None:
-        """Reboot the machine. The files of this worker lose their content, which was never synced."""
-        self.agent.crash(machine=True)
-        self.files.update(dict.fromkeys(self.files, b""))
-        self.agent.start()
 
 
 class SimRunner:

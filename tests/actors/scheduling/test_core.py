@@ -11,6 +11,7 @@ from mesos_actor.actors.scheduling import Allocation, SchedulerCore
 from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from tests.actors.scheduling.shares import shares_of
 
 F1, F2, F3 = FrameworkId("f1"), FrameworkId("f2"), FrameworkId("f3")
 A1, A2, A3 = AgentId("a1"), AgentId("a2"), AgentId("a3")
@@ -161,7 +162,7 @@ def test_own_frameworks_of_a_parent_compete_with_its_children_as_a_virtual_leaf(
         add_agent(core, AgentId(f"a{number}"))
 
     assert counts(core.allocate(0, random.Random(1))) == {"f1": 2, "f2": 6}
-    assert core.shares() == [
+    assert shares_of(core) == [
         ("eng", None, 1_000_000),
         ("eng", "f1", 250_000),
         ("eng/web", None, 750_000),
@@ -235,7 +236,7 @@ def test_inactive_agents_are_not_offered_but_count_for_shares() -> None:
     core.set_agent_active(A2, False)
 
     assert offers(core) == [("a1", "f1", "*", "cpus:4;mem:4096")]
-    assert core.shares() == [("*", None, 500_000), ("*", "f1", 500_000)]
+    assert shares_of(core) == [("*", None, 500_000), ("*", "f1", 500_000)]
     assert reasons(core, F1) == [("a1", "*", "taken"), ("a2", "*", "inactive-agent")]
 
     core.set_agent_active(A2, True)
@@ -280,7 +281,7 @@ def test_a_task_that_came_back_is_taken_from_what_is_free() -> None:
     core.add_used(A2, F2, OPS, parse("cpus:1;mem:96"))
 
     assert offers(core) == [("a1", "f1", "*", "cpus:3;mem:4000")]
-    assert ("ops", "f2", 250_000) in core.shares()
+    assert ("ops", "f2", 250_000) in shares_of(core)
 
 
 def test_a_removed_framework_holds_what_it_held_until_it_is_recovered() -> None:
@@ -296,7 +297,7 @@ def test_a_removed_framework_holds_what_it_held_until_it_is_recovered() -> None:
 
     core.recover(F1, A1, ANY, parse("cpus:4;mem:4096"))
     assert offers(core) == [("a1", "f2", "*", "cpus:4;mem:4096")]
-    assert {"f2", None} == {framework for _, framework, _ in core.shares()}
+    assert {"f2", None} == {framework for _, framework, _ in shares_of(core)}
 
 
 def test_a_framework_may_leave_a_role_and_another_may_join() -> None:
@@ -308,11 +309,11 @@ def test_a_framework_may_leave_a_role_and_another_may_join() -> None:
     core.update_framework(F1, (OPS,), ())
     add_agent(core, A2)
     assert offers(core) == [("a2", "f1", "ops", "cpus:4;mem:4096")]
-    assert ("eng", "f1", 500_000) in core.shares()
+    assert ("eng", "f1", 500_000) in shares_of(core)
 
     core.recover(F1, A1, ENG, parse("cpus:4;mem:4096"))
     assert offers(core) == [("a1", "f1", "ops", "cpus:4;mem:4096")]
-    assert [role for role, _, _ in core.shares()] == ["ops", "ops"]
+    assert [role for role, _, _ in shares_of(core)] == ["ops", "ops"]
 
 
 def test_removing_an_agent_forgets_what_was_taken_of_it() -> None:
@@ -324,7 +325,7 @@ def test_removing_an_agent_forgets_what_was_taken_of_it() -> None:
     core.remove_agent(A1)
     core.recover(F1, A1, ANY, parse("cpus:4;mem:4096"))
 
-    assert core.shares() == [("*", None, 0), ("*", "f1", 0)]
+    assert shares_of(core) == [("*", None, 0), ("*", "f1", 0)]
     assert offers(core) == []
 
 
@@ -358,7 +359,7 @@ def test_unknown_names_are_ignored() -> None:
     core.remove_framework(F2)
 
     assert offers(core) == []
-    assert core.shares() == []
+    assert shares_of(core) == []
 
 
 @pytest.mark.parametrize(
@@ -377,7 +378,7 @@ def test_recovering_more_than_was_allocated_is_an_internal_error(
         core.recover(framework, A1, role, parse(resources))
 
     assert offers(core) == []
-    assert core.shares() == [("*", None, 1_000_000), ("*", "f1", 1_000_000)]
+    assert shares_of(core) == [("*", None, 1_000_000), ("*", "f1", 1_000_000)]
 
 
 def test_a_zero_weight_is_an_internal_error() -> None:
@@ -393,7 +394,7 @@ def test_scalars_of_a_new_kind_count_from_then_on() -> None:
     add_agent(core, A2, "cpus:9;mem:640;gpus:2", {(F2, ANY): parse("gpus:1")})
 
     assert offers(core) == [("a2", "f1", "*", "cpus:9;gpus:1;mem:640")]
-    assert core.shares() == [("*", None, 1_000_000), ("*", "f1", 1_000_000), ("*", "f2", 500_000)]
+    assert shares_of(core) == [("*", None, 1_000_000), ("*", "f1", 1_000_000), ("*", "f2", 500_000)]
 
 
 def test_a_scalar_of_which_nothing_is_left_counts_no_more() -> None:
@@ -404,7 +405,7 @@ def test_a_scalar_of_which_nothing_is_left_counts_no_more() -> None:
     core.remove_agent(A1)
 
     assert offers(core) == [("a2", "f1", "*", "cpus:1")]
-    assert ("*", "f1", 1_000_000) in core.shares()
+    assert ("*", "f1", 1_000_000) in shares_of(core)
 
 
 def test_the_batch_run_visits_every_open_agent() -> None:

@@ -14,6 +14,7 @@ from mesos_actor.actors.scheduling import Allocation, SchedulerCore
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources, total
+from tests.actors.scheduling.shares import shares_of
 
 ROLES = [Role(name) for name in ("*", "eng", "eng/web", "ops", "ops/db/x")]
 AGENTS = [AgentId(f"a{number}") for number in range(4)]
@@ -187,7 +188,7 @@ class Cluster(RuleBasedStateMachine):
     @invariant()
     def shares_are_those_of_what_is_held(self) -> None:
         cluster = total(self.totals.values()).scalars()
-        found = {(role, name): share for role, name, share in self.scheduling.shares() if name is not None}
+        found = {(role, name): share for role, name, share in shares_of(self.scheduling) if name is not None}
         held: dict[tuple[Role, FrameworkId], list[Resources]] = {
             (role, name): [] for name, own in self.roles.items() for role in own
         }

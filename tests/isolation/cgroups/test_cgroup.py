@@ -76,10 +76,10 @@ def test_each_format_is_read(cgroup: Cgroup) -> None:
     node = cgroup.node
 
     assert node.core.procs == [10, 11]
-    assert node.cpu.max == (None, 100_000)
+    assert node.read("cpu.max") == "max 100000"
     assert node.cpu.weight == 100
     assert node.cpuset.cpus_effective == {0, 1, 2, 5}
-    assert node.memory.max is None
+    assert node.pids.max is None
     assert node.core.events["populated"] == 1
 
 

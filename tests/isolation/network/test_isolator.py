@@ -357,8 +357,8 @@ class Tracking(PretendedNetwork):
         self.isolator = agent(self)
         self.sweeper = ConnectionSweeper(self.isolator, self, lambda: self.now_s)
 
-    def has_conntrack(self) -> bool:
-        return True
+    def has_program(self, name: str) -> bool:
+        return name == "conntrack" or super().has_program(name)
 
     def connections(self) -> Iterator[Connection]:
         self.now_s += 1

@@ -47,7 +47,7 @@ def envelopes_of(kind: str) -> tuple[int, bytes]:
     batch = Batch()
     batch.add("master", "flood", "", message)
     most = min(count, (MAX_FRAME_BYTES - 1_000) // len(batch))
-    return most, batch.envelopes() * most
+    return most, bytes(batch._envelopes) * most
 
 
 def flood_once(where: str, keys: Keys | None, kind: str, duration_s: float) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import random
 from collections.abc import Sequence
 from pathlib import Path
@@ -84,7 +85,7 @@ def test_a_planted_bug_is_found_soon_and_shrinks_to_two_faults_or_less(
     bug(monkeypatch)
     seed = next(seed for seed in range(first, first + 50) if play_seed(seed).broken is not None)
 
-    found = swarm.shrink_seed(seed)
+    found = swarm.shrink(swarm.as_drawn(seed), limit_s=math.inf)
 
     assert found.broken.what == what
     assert len(found.trial.faults) <= 2

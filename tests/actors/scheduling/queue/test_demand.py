@@ -16,6 +16,7 @@ from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from tests.actors.scheduling.shares import shares_of
 
 F1, F2, F3 = FrameworkId("f1"), FrameworkId("f2"), FrameworkId("f3")
 A1, A2, A3 = AgentId("a1"), AgentId("a2"), AgentId("a3")
@@ -295,7 +296,7 @@ def test_a_framework_that_goes_while_its_offers_are_full() -> None:
     core.remove_framework(F1)
     core.recover(F1, offer.agent_id, ENG, offer.resources)
 
-    assert core.shares() == []
+    assert shares_of(core) == []
     assert run(core) == []
 
 
@@ -318,5 +319,5 @@ def test_an_agent_goes_on_which_a_removed_framework_holds_offers_in_two_roles() 
     core.remove_framework(F1)
     core.remove_agent(A1)
 
-    assert core.shares() == []
+    assert shares_of(core) == []
     assert run(core) == []

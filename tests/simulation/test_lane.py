@@ -14,9 +14,12 @@ from mesos_actor.features.calls.shell.framework import Closing
 from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK, LaneTasks
 from mesos_actor.features.calls.shell.state import Returned
 from mesos_actor.features.calls.shell.wire import ENDED
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.quotas import TimeLimit, UpdateTimeLimit
 from mesos_actor.simulation.cluster.interfaces.call_workers import SimWorker, wake
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Chances, SeededPlan
+from tests.features.jobs.job_cluster import ask
 from tests.repetitions import thorough
 from tests.simulation.lane_world import LaneWorld
 
@@ -273,6 +276,29 @@ def test_lane_tasks_work_without_master_and_agents() -> None:
     world.submit(100)
 
     world.finish(within_s=1)
+
+
+@pytest.mark.parametrize("is_default", [False, True])
+def test_short_calls_do_not_run_into_their_lane_tasks_time_limit_while_no_master_leads(is_default: bool) -> None:
+    world = warm(agents=1)
+    if is_default:
+        ask(world.sim, UpdateTimeLimit(OperationId("t"), TimeLimit("partition", "main", default_ms=60_000)), "cluster")
+        world.sim.master.crash()  # the scheduler asks for the default when it registers
+        world.sim.master.start()
+    else:
+        world.framework.limit_ms = 60_000
+    world.sim.run(15)
+    world.submit(1)
+    world.finish()
+
+    world.sim.master.crash()
+    world.sim.run(55)
+    world.submit(1, took_us=20 * SECOND_US)
+    world.sim.run(30)
+    world.sim.master.start()
+    world.finish(within_s=400)
+
+    assert set(world.errors.values()) == {""}
 
 
 def test_a_long_queue_gives_its_resources_back_every_few_seconds() -> None:

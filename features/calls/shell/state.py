@@ -109,7 +109,7 @@ def why_lost(status: Status) -> str:
     if status.reason is Reason.FRAMEWORK_REMOVED:
         return status.message
     if status.reason in _LIMITS:
-        return f"{_LIMITS[status.reason]} (on agent {status.agent_id}: {status.message})"
+        return f"on agent {status.agent_id}: {_LIMITS[status.reason]} ({status.message})"
     if status.data[:1] == ENDED:
         return f"on agent {status.agent_id}: {status.message}"
     why = status.message or status.reason or "nothing more is known"

@@ -134,7 +134,7 @@ def test_a_program_that_returns_too_late_is_told_and_can_spawn_again(for_s: floa
     sim.faults.isolate(actors.host, for_s=for_s)
     sim.run(for_s)
 
-    with pytest.raises(NotDelivered, match="failover_timeout_s"):
+    with pytest.raises(NotDelivered, match="failover_timeout"):
         ledger.ask(Ledger.read).result()
     assert actors.spawn(Ledger).ask(Ledger.append, 1).result() == 1
 

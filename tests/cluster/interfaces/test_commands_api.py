@@ -46,7 +46,7 @@ def _a_wrong_gang_queues_nothing() -> None:
         (["true"], {"constraints": ["rack:UNIQUE"]}, "only relation"),
         (["true"] * 9, {"files": large}, "exceed"),
         (["true"], {"stop_signal": "NONE"}, "stop_signal: 'NONE' is not one of"),
-        (["true"], {"packages": ["six"], "image": "python"}, "cannot be added to an image"),
+        (["true"], {"packages": ["six"], "container": {"image": "python"}}, "cannot be added to an image"),
     ]
     with Commands() as commands:
         for gang, options, text in wrong:

@@ -32,7 +32,7 @@ def serve(sim: SimCluster, **fields: Any) -> SimFramework:
 
 
 def order(sim: SimCluster, service: SimFramework, do: str, **fields: Any) -> None:
-    wanted = json.dumps({"do": do, "spec": SPEC | fields}).encode()
+    wanted = json.dumps({"do": do, "spec": SPEC | fields} if do == "apply" else {"do": do}).encode()
     sim.clients.ask(lambda operation: Instruct(operation, service.framework.framework_id, wanted))
 
 

@@ -92,6 +92,11 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         return iter(self.entries)
 
     @property
+    def is_empty(self) -> bool:
+        """Whether there is nothing of any resource."""
+        return not self.entries
+
+    @property
     def has_details(self) -> bool:
         """Whether there is a dynamic reservation, a volume or an additional disk."""
         return any(map(_DETAILS_OF, self.entries))
@@ -421,6 +426,18 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
                 return None
             chosen.extend(picked)
         return Resources(tuple(sorted(chosen, key=key_of)))
+
+    def take_numbers(self, name: str, count: int) -> Resources | None:
+        """`count` numbers of the ranges `name` (say, ports), reserved ones first, lowest first; None when too few."""
+        chosen: list[Resource] = []
+        for entry in sorted((e for e in self.entries if e.name == name and e.ranges), key=reserved_first):
+            here = min(count, resource_ranges.size(entry.ranges))
+            if here > 0:
+                picked = resource_ranges.lowest(entry.ranges, here)
+                assert picked, "an entry has as many numbers as its size says"
+                chosen.append(Resource(name, 0, picked, (), entry.role, entry.details))
+                count -= here
+        return None if count > 0 else Resources(tuple(sorted(chosen, key=key_of)))
 
 
 def total(bundles: Iterable[Resources]) -> Resources:

@@ -341,6 +341,8 @@ def test_questions_about_a_bundle() -> None:
     assert bundle.ranges("ports") == ((1, 9),)
     assert frozenset({"cpus", "disk", "mem", "ports"}) == bundle.names()
     assert frozenset({"*", "eng"}) == bundle.roles()
+    assert Resources().is_empty is True
+    assert bundle.is_empty is False
     assert bool(Resources()) is False
     assert bool(bundle) is True
 
@@ -378,6 +380,22 @@ def test_division_by_role_follows_the_tree() -> None:
 )
 def test_take_uses_what_is_reserved_first(available: str, wanted: str, taken: str | None) -> None:
     chosen = parse(available).take(parse(wanted))
+
+    assert taken == (None if chosen is None else str(chosen))
+
+
+@pytest.mark.parametrize(
+    ("count", "taken"),
+    [
+        (0, ""),
+        (1, "ports(eng):[7-7]"),
+        (3, "ports:[1-1];ports(eng):[7-8]"),
+        (7, "ports:[1-3,10-11];ports(eng):[7-8]"),
+        (8, None),
+    ],
+)
+def test_take_numbers_gives_any_ports(count: int, taken: str | None) -> None:
+    chosen = parse("cpus:1;ports:[1-3,10-11];ports(eng):[7-8]").take_numbers("ports", count)
 
     assert taken == (None if chosen is None else str(chosen))
 

@@ -95,11 +95,14 @@ class _SavedFile:
         #: Whether it cannot be set aside for the next attempt, like `/dev/stdout` and `>(gzip)`.
         self.is_pipe = False
         self.is_broken = False
+        #: A named pipe stays open until we exit. Its reader would take a close for the end, and a new open may block.
+        self.descriptor: int | None = None
 
     def begin(self, earlier: _SavedFile | None, receipt: str) -> None:
         """Empty the file. The `earlier` attempt, whose output may still arrive, moves to another. Raises OSError."""
         if earlier is not None and earlier.is_pipe:
             self.is_pipe = True
+            self.descriptor = earlier.descriptor
             return
         if earlier is not None:
             earlier.path = self.path.with_name(earlier_name(self.path.name, receipt))
@@ -110,9 +113,10 @@ class _SavedFile:
                 earlier.path.unlink(missing_ok=True)  # another run has left it
 
         self.path.parent.mkdir(parents=True, exist_ok=True)
-        if self.path.is_fifo():  # held until we exit, or its reader would see an end after each piece
-            os.open(self.path, os.O_WRONLY)
-        self.path.write_bytes(b"")
+        if self.path.is_fifo():
+            self.descriptor = os.open(self.path, os.O_WRONLY)
+        else:
+            self.path.write_bytes(b"")
         self.is_pipe = self.path.is_symlink() or not self.path.is_file()
 
 
@@ -344,7 +348,7 @@ class Foreground(InstanceScheduler):
         if not name:
             self._show(index, task_id, stream, chunk.data)
         elif file is not None and chunk.data and not file.is_broken:
-            with self._saving(file), file.path.open("ab") as opened:
+            with self._saving(file), open(file.descriptor or file.path, "ab", closefd=not file.descriptor) as opened:
                 opened.write(chunk.data)
 
     def _report_gaps(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:

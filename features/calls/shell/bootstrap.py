@@ -12,6 +12,7 @@ from pathlib import Path
 
 from .caches import activate, directory_of, fingerprint, hold
 
+IMAGE_WORKDIR = "MESOS_ACTOR_IMAGE_WORKDIR"
 problems: list[str] = []
 """Why this process is not in the environment that was asked for. A worker refuses all work with this text."""
 
@@ -21,7 +22,7 @@ def enter(module: str) -> None:
     Returns if this interpreter is the one to use, or after adding to `problems`."""
     sandbox = os.environ.get("MESOS_SANDBOX", ".")
     if not Path.cwd().samefile(sandbox):  # an image starts in its own directory, which often has the user's code
-        _add_to_path([str(Path.cwd())])
+        os.environ[IMAGE_WORKDIR] = str(Path.cwd())
         os.chdir(sandbox)
     if len(sys.argv) < 2:
         return
@@ -52,13 +53,16 @@ def enter(module: str) -> None:
         )
 
 
+def add_user_folders(sandbox: Path) -> None:
+    """Let a sent module win over an image's and an installed one, but not over the standard library, which we need."""
+    place = sys.path.index(str(Path(json.__file__).parents[1])) + 1
+    sys.path[place:place] = filter(None, (str(sandbox), os.environ.get(IMAGE_WORKDIR)))
+
+
 def _add_package_folders(records: dict[str, str]) -> None:
     """Put the program's folders of installed packages on the path, if this host has the very same. `records` maps a
     RECORD file of each folder to its fingerprint."""
-    _add_to_path([str(Path(path).parents[1]) for path, seen in records.items() if seen and fingerprint(path) == seen])
-
-
-def _add_to_path(folders: list[str]) -> None:
+    folders = [str(Path(path).parents[1]) for path, seen in records.items() if seen and fingerprint(path) == seen]
     if folders:
         sys.path[:0] = folders
         os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [*folders, os.environ.get("PYTHONPATH")]))

@@ -29,6 +29,7 @@ import msgspec
 from ..lane import STARTED, Payload, entry_end
 from ..values import Manifest
 from . import wire
+from .bootstrap import add_user_folders
 from .handles import UNFINISHED
 from .initializer import Initialized
 from .output import print_by_line
@@ -95,7 +96,7 @@ def serve(connection: Connection) -> None:
     """Run calls until the worker has no more."""
     setup = msgspec.msgpack.decode(connection.recv_bytes(), type=Setup)
     sandbox = Path(setup.sandbox)
-    sys.path.append(setup.sandbox)  # for the modules of a workdir
+    add_user_folders(sandbox)
     with contextlib.suppress(OSError):  # the worker tells the submitter
         os.chdir(setup.settings.cwd)
     begun = os.open(sandbox / wire.BEGUN, os.O_WRONLY)

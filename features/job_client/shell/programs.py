@@ -9,6 +9,7 @@ from typing import Any
 from ....actors.framework import Framework
 from ....protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
 from ....protocol.errors import InvalidInput
+from ....protocol.validation.workdirs import WorkdirName
 from ....runtime.connection import Connection
 from ....runtime.logs import Log
 from ....runtime.progress import notices_to
@@ -41,8 +42,9 @@ class ProgramJob:
 
         self._unsent = with_local_files(written)
         (task,) = self._unsent["task"]
-        if isinstance(task.get("workdir"), str) and task["workdir"]:  # the program may change its directory
-            task["workdir"] = str(Path(task["workdir"]).absolute())
+        path = task.get("workdir")
+        if path and isinstance(path, str) and not WorkdirName.parse(path):
+            task["workdir"] = str(Path(path).absolute())  # the program may change its directory
         self.send()
         self.failover_timeout_s = duration_ms(self.spec.failover_timeout, "failover_timeout") / 1_000
 

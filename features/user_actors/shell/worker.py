@@ -24,7 +24,7 @@ from ....runtime.session import run_executor
 from ....transport.lane import SharedLaneListener
 from ....transport.routing.routes import Routes
 from ...calls.environment import MODULES_FILE
-from ...calls.shell.bootstrap import missing_module_hint, problems
+from ...calls.shell.bootstrap import add_user_folders, missing_module_hint, problems
 from ...calls.shell.output import NO_CWD, OutputTail, print_by_line
 from ...calls.shell.store import HostStore
 from ...calls.shell.unpacking import unpack_modules
@@ -82,7 +82,7 @@ class WorkerPlatform(ThreadPlatform):
         routes = Routes(tuple(map(Address, masters)), word)
         self._links = WorkerLinks(lambda frame: post(lambda worker: worker.on_reply(frame)), self.log, routes)
         self._sandbox = Path.cwd()
-        sys.path.append(str(self._sandbox))  # for the modules of a workdir
+        add_user_folders(self._sandbox)
         self._output = OutputTail(self._sandbox)
         self._cwd = b""
         self.send = self._links.send

@@ -72,6 +72,7 @@ class Lab:
         (self.cluster.directory / "code/inner").mkdir(parents=True)
         self.cluster.write_file("code/inner/model", "weights")
         self.cluster.write_file("code/queue.py", "raise ImportError('a worker must not import this')")
+        self.cluster.write_file("code/tqdm.py", "ORIGIN = 'workdir'")
         self.cluster.write_file("words", "pear")
         self.cluster.write_file("settings.env", "FROM_FILE=read")
         self.cluster.write_file("night.sh", "#SBATCH -c 4")
@@ -86,8 +87,9 @@ class Lab:
     def push(self, version: str) -> None:
         """Move the image's tag to an image whose file `/version` has this text."""
         links = [link(name, f"usr/{name}") for name in ("bin", "lib", "lib64")]
-        layer = archive(*links, member("version", version.encode()))
-        manifest, blobs = blobs_of([layer], Env=["PATH=/bin"], WorkingDir="/usr")
+        code = [member(f"app/{name}.py", b"ORIGIN = 'image'") for name in ("queue", "tqdm", "baked")]
+        layer = archive(*links, *code, member("version", version.encode()))
+        manifest, blobs = blobs_of([layer], Env=["PATH=/bin"], WorkingDir="/app")
         self.registry.blobs |= blobs
         self.registry.tags = {"v1": manifest}
 

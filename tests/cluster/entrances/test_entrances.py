@@ -5,9 +5,11 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -23,7 +25,7 @@ from mesos_actor.runtime.logs import MemoryLog
 from tests.cluster.entrances.lab import WAYS, Keys, Lab, Trial
 from tests.cluster.entrances.table import SCENES, WAIT, Row
 from tests.cluster.members import can_have_members
-from tests.cluster.real_cluster import ROOT, Cluster, until
+from tests.cluster.real_cluster import ROOT, Cluster, gate, until
 from tests.isolation.images.fake_registry import Registry
 from tests.patience import PATIENCE_S
 from tests.residents import SERVED_ONLY
@@ -165,6 +167,25 @@ def test_a_program_that_has_changed_its_directory_sends_the_same_folder_again(la
     job.send()
 
     assert job.spec == before
+
+
+def test_a_sent_module_wins_over_the_images_and_an_installed_one(lab: Lab) -> None:
+    container: Any = {key.removeprefix("container."): value for key, value in lab.image_keys().items()}
+    workdir = lab.cluster.directory / "code"
+    with ClusterExecutor(1, container=container, python=sys.executable, workdir=workdir, **lab.access) as pool:
+        origins = pool.map(lambda name: __import__(name).ORIGIN, ["tqdm", "baked"], timeout=PATIENCE_S)
+
+        assert list(origins) == ["workdir", "image"]
+
+
+def test_run_fails_when_the_reader_of_its_named_pipe_has_left(lab: Lab, tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    line = f"echo a; {gate(lab.shared / 'left')}; echo b"
+    run = lab.cluster.spawn_cli("run", "--stdout", str(tmp_path / "pipe"), "--shell", "--", line)
+    lab.cluster.spawn_program("head", ["head", "-1", str(tmp_path / "pipe")], None).ended()
+    (lab.shared / "left").touch()
+
+    assert run.ended().status != 0
 
 
 def test_a_named_pipe_gets_the_output_of_run(lab: Lab, tmp_path: Path) -> None:

@@ -16,6 +16,8 @@ from pathlib import Path
 
 import msgspec
 
+from ..mount_table import unescape
+
 SELF = "mesos-actor-self"
 """The cgroup for the agent's own processes, a sibling of the tree: a cgroup with processes cannot enable controllers
 for its children. `DelegateSubgroup=` should use this name."""
@@ -96,16 +98,10 @@ def _mounts(proc: Path) -> tuple[list[tuple[str, str]], list[str]]:
         kind, _, options = rest.partition(" ")
         parts = fields.split()
         if kind == "cgroup2" and len(parts) > 4:
-            unified.append((_unescaped(parts[3]), _unescaped(parts[4])))
+            unified.append((unescape(parts[3]), unescape(parts[4])))
         elif kind == "cgroup":
             first += options.split()[-1].split(",")
     return unified, sorted({name for name in first if name in (*NEEDED, "cpuset", "blkio", "devices", "freezer")})
-
-
-def _unescaped(text: str) -> str:
-    for code, character in (("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")):
-        text = text.replace(code, character)
-    return text
 
 
 def _own(proc: Path, unified: list[tuple[str, str]], process: str = "self") -> str:

@@ -26,6 +26,7 @@ import msgspec
 
 from ...protocol.errors import InvalidInput
 from ...protocol.messages.values import UNLIMITED, HugePages
+from ...protocol.resources.ranges import canonical
 from ...protocol.validation.limits import MAX_BYTES, MAX_CPUS_MILLI, MAX_IOPS, MAX_PAGE_SIZES, MAX_PIDS, PERIOD_US
 
 QUOTA_MIN_US: Final = 1_000
@@ -117,15 +118,8 @@ def weight_of(cpus_request_milli: int) -> int:
 
 def list_of(numbers: Iterable[int]) -> str:
     """Format numbers as a kernel list: `0-3,8`. An empty list is a newline, because an empty write has no effect."""
-    parts: list[str] = []
-    first = last = -2
-    for number in [*sorted(set(numbers)), -1]:
-        if number == last + 1 and number > 0:
-            last = number
-            continue
-        if first >= 0:
-            parts.append(str(first) if first == last else f"{first}-{last}")
-        first = last = number
+    ranges = canonical((number, number) for number in numbers)
+    parts = (str(first) if first == last else f"{first}-{last}" for first, last in ranges)
     return ",".join(parts) or "\n"
 
 

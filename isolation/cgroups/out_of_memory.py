@@ -31,7 +31,8 @@ def explain_kills(directory: str, found: CgroupTotals, victims: Sequence[Victim]
     """Judge the exit of a container in which processes were killed. `victims` may be incomplete. Raises OSError."""
     victims = victims[-found.oom_kills :]  # any others were in an earlier cgroup of this name
     cause = _cause(directory, found)
-    if _kills_all(directory):
+    kills_all = int(read_file(f"{directory}/{OOM_GROUP}")) == 1
+    if kills_all:
         if found.memory_peak_bytes:
             cause += f", peak {_mib(found.memory_peak_bytes)}"
         if victims:
@@ -88,10 +89,6 @@ class SessionWatch:
 
 def _count_kills(directory: str) -> int:
     return counter(read_file(f"{directory}/memory.events"), b"oom_kill")
-
-
-def _kills_all(directory: str) -> bool:
-    return int(read_file(f"{directory}/{OOM_GROUP}")) == 1
 
 
 def _cause(directory: str, found: CgroupTotals) -> str:

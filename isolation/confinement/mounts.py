@@ -74,9 +74,8 @@ class Inside:
 
     def attach(self, mount: int, path: str, source: int | None = None) -> None:
         """Mount at `path`, creating the mount point if needed."""
-        target = self.target(path, source)
-        linux_calls.attach_mount(mount, target)
-        os.close(target)
+        with closed_after(self.target(path, source)) as target:
+            linux_calls.attach_mount(mount, target)
 
 
 def _is_directory(descriptor: int) -> bool:
@@ -227,10 +226,9 @@ def _make_directory(root: int, path: str, owner: Sequence[int] | None) -> None:
 
 def _taken_root(path: str) -> int:
     with _step(f"use {path!r} as the container's root"):
-        directory = os.open(path, _DIRECTORY | os.O_NOFOLLOW)
-        mount = linux_calls.clone_mount(directory)
+        with closed_after(os.open(path, _DIRECTORY | os.O_NOFOLLOW)) as directory:
+            mount = linux_calls.clone_mount(directory)
         linux_calls.change_mount(mount, MOUNT_ATTR_NODEV, recursive=True)
-        os.close(directory)
         return mount
 
 
@@ -332,9 +330,8 @@ def _sys(inside: Inside, namespaces: Sequence[str], joined: dict[str, str]) -> N
     host's, recursively read-only."""
     with _step("mount /sys"):
         if "user" in namespaces and ("net" not in namespaces or "net" in joined):
-            source = os.open("/sys", _DIRECTORY)
-            mount = linux_calls.clone_mount(source)
-            os.close(source)
+            with closed_after(os.open("/sys", _DIRECTORY)) as source:
+                mount = linux_calls.clone_mount(source)
             linux_calls.change_mount(mount, _DATA | MOUNT_ATTR_RDONLY, recursive=True)
         else:
             mount = linux_calls.new_mount("sysfs", {}, _DATA | MOUNT_ATTR_RDONLY)

@@ -63,22 +63,16 @@ def enter(kinds: Sequence[str], joined: dict[str, str], maps: dict[str, list[lis
             os.close(descriptor)
     if "user" in kinds:
         _enter_user_namespace(maps)
-    flags = 0
-    for kind in kinds:
-        flags |= KINDS[kind] if kind != "user" else 0
+    flags = {kind: KINDS[kind] for kind in kinds if kind != "user"}
     if not flags:
         return
     try:
-        linux_calls.unshare(flags)
+        linux_calls.unshare(sum(flags.values()))
     except OSError as error:
-        listed = ", ".join(kind for kind in kinds if kind != "user")
-        raise SpawnError("spawn", f"cannot make namespaces ({listed}): {error.strerror}{_advice(error)}") from None
-
-
-def _advice(error: OSError) -> str:
-    if isinstance(error, PermissionError) and os.geteuid() != 0:
-        return "; an agent that is not root needs a user namespace for that"
-    return ""
+        text = f"cannot make namespaces ({', '.join(flags)}): {error.strerror}"
+        if isinstance(error, PermissionError) and os.geteuid() != 0:
+            text += "; an agent that is not root needs a user namespace for that"
+        raise SpawnError("spawn", text) from None
 
 
 def _enter_user_namespace(maps: dict[str, list[list[int]]]) -> None:

@@ -47,10 +47,8 @@ def reduce(fields: dict[str, Any], user_namespace: int | None = None) -> None:
     if user_namespace is None:
         _become(fields.get("user"), keep=bool(effective or retained))
     _hide_memory()  # a change of user resets it to fs.suid_dumpable
-    if effective is not None:
-        _keep_only(effective, retained)
-    elif retained:
-        _keep_only(0, retained)
+    if effective is not None or retained:
+        _keep_only(effective or 0, retained)
     if no_new_privs:
         with step("set no_new_privs"):
             linux_calls.prctl(linux_calls.PR_SET_NO_NEW_PRIVS, 1)

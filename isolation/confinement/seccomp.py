@@ -153,10 +153,7 @@ def default_program(capabilities: Collection[str], machine: str) -> bytes:
             continue
         block = _judgement(call.name)
         program += [(_IF_EQUAL, 0, len(block), number), *block]
-    return _packed([*program, (_RETURN, 0, 0, ALLOW)])
-
-
-def _packed(program: _Block) -> bytes:
+    program.append((_RETURN, 0, 0, ALLOW))
     return b"".join(struct.pack("<HBBI", *instruction) for instruction in program)
 
 

@@ -118,20 +118,13 @@ def syscall(number: int, *arguments: object) -> int:
     """Make a system call and return its result. Arguments are integers, bytes, None, or arrays and pointers."""
     if number < _FIRST_COMMON_CALL and (problem := processor_error()):
         raise OSError(errno.ENOSYS, problem)
-    result: int = _libc.syscall(number, *arguments, *_NO_ARGUMENTS[len(arguments) :])
-    if result < 0:
-        raise _error()
-    return result
-
-
-def _error() -> OSError:
-    number = ctypes.get_errno()
-    return OSError(number, os.strerror(number))
+    return _checked(_libc.syscall(number, *arguments, *_NO_ARGUMENTS[len(arguments) :]))
 
 
 def _checked(result: int) -> int:
     if result < 0:
-        raise _error()
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
     return result
 
 
@@ -186,13 +179,7 @@ def signal_descriptor(signals: bytes) -> int:
 
 def fallocate(descriptor: int, mode: int, offset_bytes: int, length_bytes: int) -> None:
     """Free a range of a file (PUNCH_HOLE | KEEP_SIZE), or take it out (COLLAPSE_RANGE, whole blocks only)."""
-    arguments = (
-        ctypes.c_int(descriptor),
-        ctypes.c_int(mode),
-        ctypes.c_int64(offset_bytes),
-        ctypes.c_int64(length_bytes),
-    )
-    _checked(_libc.fallocate(*arguments))
+    _checked(_libc.fallocate(descriptor, mode, ctypes.c_int64(offset_bytes), ctypes.c_int64(length_bytes)))
 
 
 class _OpenHow(ctypes.Structure):
@@ -278,7 +265,7 @@ def pivot_root(root: int) -> None:
     """Make the mount at `root` the root of this namespace, and detach the old root."""
     os.fchdir(root)
     syscall(SYS_PIVOT_ROOT, b".", b".")
-    _checked(_libc.umount2(b".", ctypes.c_int(_MNT_DETACH)))
+    detach_mount(".")
     os.chdir("/")
 
 

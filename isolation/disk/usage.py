@@ -79,7 +79,6 @@ class DiskWalk:
     def __init__(self, path: str, max_entries: int = MAX_ENTRIES) -> None:
         """Raises OSError when the directory cannot be opened."""
         self._max_entries = max_entries
-        self._used_bytes = 0
         self._entries = 0
         self._linked: set[tuple[int, int]] = set()
         #: The stack of directories from the top to the current one.

@@ -14,6 +14,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
+from msgspec import Struct
+
 from ...protocol.errors import MesosActorError
 from ...protocol.fetching import FetchReport
 from ...protocol.ids import ContainerId, local
@@ -128,13 +130,10 @@ class _Probe:
                     helper.call("touch", interpreter)
 
 
-class _Start:
-    __slots__ = ("program", "since_us", "spawned_us")
-
-    def __init__(self, since_us: int) -> None:
-        self.since_us = since_us
-        self.program: Program | None = None
-        self.spawned_us = 0
+class _Start(Struct):
+    since_us: int
+    program: Program | None = None
+    spawned_us: int = 0
 
 
 class SlowStarts:

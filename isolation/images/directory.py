@@ -31,7 +31,7 @@ class Tree:
     """An open directory tree, which stays valid if `path` is renamed. Use as a context manager."""
 
     def __init__(self, path: str) -> None:
-        self._root = os.open(path, _DIRECTORY)
+        self.root = os.open(path, _DIRECTORY)
         #: The last used directory, cached because entries arrive grouped by directory.
         self._last: tuple[Parts, int] | None = None
 
@@ -40,11 +40,7 @@ class Tree:
 
     def __exit__(self, *_: object) -> None:
         self.forget()
-        os.close(self._root)
-
-    @property
-    def root(self) -> int:
-        return self._root
+        os.close(self.root)
 
     def forget(self) -> None:
         """Drop the cached directory."""
@@ -59,10 +55,10 @@ class Tree:
         Raises NotADirectory, or FileNotFoundError when something is missing and `made` is None.
         """
         if not parts:
-            return self._root
+            return self.root
         if self._last is not None and self._last[0] == parts:
             return self._last[1]
-        here = os.dup(self._root)
+        here = os.dup(self.root)
         try:
             for number, part in enumerate(parts, 1):
                 below = self._enter(here, parts[:number], part, made)
@@ -95,7 +91,7 @@ class Tree:
         """The lstat result for the path; None if it does not exist. Raises NotADirectory."""
         try:
             if not parts:
-                return os.fstat(self._root)
+                return os.fstat(self.root)
             return os.stat(parts[-1], dir_fd=self.directory(parts[:-1]), follow_symlinks=False)
         except FileNotFoundError:
             return None

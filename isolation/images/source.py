@@ -57,7 +57,7 @@ MAX_LINKS = 8
 class LayoutFiles(Protocol):
     """The files of a layout, by name."""
 
-    def open(self, name: str) -> IO[bytes]: ...
+    def open(self, name: str) -> AbstractContextManager[ByteSource]: ...
     def close(self) -> None: ...
 
 
@@ -141,7 +141,7 @@ class ArchiveFiles:
     def __contains__(self, name: str) -> bool:
         return name in self._found
 
-    def open(self, name: str) -> IO[bytes]:
+    def open(self, name: str) -> AbstractContextManager[_Section]:
         at: tuple[int, int] | str | None = os.path.normpath(name)
         for _ in range(MAX_LINKS):
             if not isinstance(at, str):
@@ -151,7 +151,7 @@ class ArchiveFiles:
             raise ImageError(f"{self._what}: it has no file {name[:200]!r}")
         if isinstance(at, str):
             raise ImageError(f"{self._what}: {name[:200]!r} is more than {MAX_LINKS} links from a file")
-        return _Section(self._file, *at)  # type: ignore[return-value]
+        return contextlib.nullcontext(_Section(self._file, *at))  # the archive stays open
 
     def close(self) -> None:
         self._file.close()
@@ -164,12 +164,6 @@ class _Section:
         self._file = file
         self._offset = offset
         self._end = offset + size
-
-    def __enter__(self) -> _Section:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """The file stays open."""
 
     def read(self, size: int = -1, /) -> bytes:
         left = self._end - self._offset

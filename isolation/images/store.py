@@ -404,7 +404,7 @@ class ImageStore:
     def _write(self, path: Path, record: msgspec.Struct, staging: Path) -> None:
         new = staging / path.name
         with new.open("wb") as file:
-            file.write(_sealed(record))
+            file.write(seal(_MAGIC, _VERSION, msgspec.json.encode(record)))
             file.flush()
             os.fsync(file.fileno())
         new.rename(path)
@@ -505,10 +505,6 @@ class ImageStore:
             trash.append(folder.rename(self._root / "staging" / uuid.uuid4().hex))
         left_bytes = sum(layers.values()) - freed_bytes
         return Collected(tuple(gone), freed_bytes, left_bytes)
-
-
-def _sealed(record: msgspec.Struct) -> bytes:
-    return seal(_MAGIC, _VERSION, msgspec.json.encode(record))
 
 
 _TEAMS = "teams"

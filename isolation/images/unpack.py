@@ -21,10 +21,11 @@ from typing import IO
 
 import msgspec
 
+from ..inside import closed_after
 from ..pipeline.helper_process import FetchError, TooLarge, answer, order_of, run_in_helper
 from .blob import Blob, Layer, UnpackLimits
 from .directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
-from .errors import FULL_ERRNOS, LAYER_BOUND, ImageError, ImageTooLarge
+from .errors import FULL_ERRNOS, LAYER_BOUND, ImageError, ImageTooLarge, from_os_error
 from .tar import BLOCK, CHARACTER, DIRECTORY, FILE, HARD_LINK, SYMLINK, ByteSource, TarEntry, TarReader
 
 WHITEOUT = ".wh."
@@ -121,8 +122,7 @@ class LayerUnpacker:
                 signs = self._mark()
                 self._set_directories()
             except OSError as error:
-                full = error.errno in FULL_ERRNOS
-                raise ImageError(f"{self._what}: {error.strerror or error}", full) from None
+                raise from_os_error(self._what, error) from None
         unpacked = Unpacked(
             self._disk_bytes,
             self._entries,
@@ -268,8 +268,7 @@ class LayerUnpacker:
 
     def _write(self, folder: int, name: str, entry: TarEntry, archive: TarReader) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-        file = os.open(name, flags, 0o600, dir_fd=folder)
-        try:
+        with closed_after(os.open(name, flags, 0o600, dir_fd=folder)) as file:
             has_holes = False
             while data := archive.read(_CHUNK_BYTES):
                 if _ZEROS.startswith(data):
@@ -282,8 +281,6 @@ class LayerUnpacker:
             if has_holes:
                 os.ftruncate(file, entry.size_bytes)
             self._set(file, entry, 0o600)
-        finally:
-            os.close(file)
 
     def _set(self, descriptor: int, attributes: TarEntry, kept: int) -> None:
         """Set the attributes, owner first, because chown clears setuid bits and capabilities."""
@@ -294,9 +291,8 @@ class LayerUnpacker:
             mode |= kept
         os.fchmod(descriptor, mode)
         for name, value in attributes.xattrs:
-            wanted = name.startswith("user.") and not name.startswith("user.overlay.")
-            if name == _CAPABILITY and self._is_root:
-                wanted = True
+            is_users = name.startswith("user.") and not name.startswith("user.overlay.")
+            wanted = is_users or (name == _CAPABILITY and self._is_root)
             if not wanted or not set_xattr(descriptor, name, value):
                 self._skip(f"extended attribute {name[:60]}")
         os.utime(descriptor, (attributes.mtime_s, attributes.mtime_s))

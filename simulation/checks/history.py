@@ -119,8 +119,7 @@ class EndedJobsAreKept(ClusterInvariant):
                 self._judge(job, min(members, self._count_members(event)))  # it was stored at some time in between
 
     def _count_members(self, event: Event) -> int:
-        (master,) = (master for master in self.sim.masters if master.name == event.host)
-        _, others = master.registry.own_and_others()
+        _, others = self.sim.master_on[event.host].registry.own_and_others()
         return 1 + len(others)
 
     def _judge(self, job: FrameworkRecord, members: int) -> None:

@@ -48,9 +48,8 @@ class QuarantineNeedsEvidence(ClusterInvariant):
                 self._ran_on.setdefault(message.framework_id, set()).add(status.agent_id)
             return
         assert isinstance(message, RunTasks | Subscribed)
-        cluster = next(
-            (master.actor.cluster for master in self.sim.masters if master.name == host and master.leads), None
-        )
+        master = self.sim.master_on.get(host)
+        cluster = master.actor.cluster if master and master.leads else None
         if cluster is None or (framework := cluster.frameworks.get(message.framework_id)) is None:
             return
         self._owners[message.framework_id] = framework.info.principal
@@ -104,7 +103,7 @@ class OnlyOnesOwnTasks(ClusterInvariant):
             told.update((message.framework_id, task.task_id) for task in tasks_in(message))
         elif isinstance(message, Update) and self.sim.is_master(event.host):
             host = self.sim.world.nodes.get(node_of(Address(event.sender)), "")
-            if not any(agent.host.name == host for agent in self.sim.agents):
+            if self.agent_on(host) is None:
                 return  # not from an agent; the task's outcome shows whether it was ignored
             status = message.status
             if status.state not in NOT_HERE and (message.framework_id, status.task_id) not in self._told.get(host, ()):
@@ -153,9 +152,8 @@ class CordonsAreRespected(ClusterInvariant):
         assert isinstance(message, RunTasks | KillTask)
         if isinstance(message, RunTasks) and not message.tasks:
             return
-        cluster = next(
-            (master.actor.cluster for master in self.sim.masters if master.name == host and master.leads), None
-        )
+        master = self.sim.master_on.get(host)
+        cluster = master.actor.cluster if master and master.leads else None
         if cluster is None or (framework := cluster.frameworks.get(message.framework_id)) is None:
             return
         task = framework.tasks.get(message.task_id if isinstance(message, KillTask) else message.tasks[0].task_id)
@@ -207,7 +205,7 @@ class EveryHostIsLastOut(ClusterInvariant):
     def _sent(self, host: str, message: Message) -> None:
         assert isinstance(message, KillTask)
         leader = self.sim.leading()
-        if leader is None or all(master.name != host for master in self.sim.masters):
+        if leader is None or not self.sim.is_master(host):
             return
 
         frameworks = leader.cluster.frameworks

@@ -171,16 +171,13 @@ class SimAgent:
         self.http_executors: dict[ContainerId, HttpExecutor] = {}
         self.executor_principals: dict[str, tuple[str, str]] = {}
         """Principal -> (framework, executor), for every executor that was started on the machine."""
+        extensions: list[Callable[[Agent], object]] = [Accountant, Saver, WorkdirRelay]
         if settings.http_endpoint:
             self.host.add_port("http", FakeHttp)
             self.host.add_port("host", FakeHostLoad)
             self.host.add_port("libprocess", lambda: FakeLibprocess(self.http))
             self.host.add_port("files", lambda: FakeFiles(self.survivors))
-        extensions = (
-            (Accountant, Saver, WorkdirRelay, partial(AgentApis, "/work"))
-            if settings.http_endpoint
-            else (Accountant, Saver, WorkdirRelay)
-        )
+            extensions.append(partial(AgentApis, "/work"))
         self.host.spawn("agent", lambda: Agent(self._in_this_boot(), extensions), durable=True)
 
     def _in_this_boot(self) -> AgentSettings:

@@ -170,7 +170,8 @@ class SimCluster:
         """
         number = len(self.agents)
         total = resources if isinstance(resources, Resources) else Resources.parse(resources)
-        fields: dict[str, Any] = {"attributes": Attributes.parse(_attributes(attributes)), **(settings or {})}
+        attributes_text = ";".join(f"{name}:{value}" for name, value in (attributes or {}).items())
+        fields: dict[str, Any] = {"attributes": Attributes.parse(attributes_text), **(settings or {})}
         masters = tuple(master.address for master in self.masters)
         fields.setdefault("hostname", f"host{number}")
         fields.setdefault("image_types", ("linux", "docker"))
@@ -205,10 +206,7 @@ class SimCluster:
         return self._begin(copy)
 
     def _begin(self, agent: SimAgent) -> SimAgent:
-        def copied() -> None:
-            self.add_copy(agent)
-
-        agent.host.when_copied = copied
+        agent.host.when_copied = lambda: self.add_copy(agent)
         self.agents.append(agent)
         for listener in self.when_agent_added:
             listener(agent)
@@ -534,7 +532,3 @@ def _only_once(framework: Framework, name: str) -> Callable[[], Framework]:
         return left.pop()
 
     return make
-
-
-def _attributes(attributes: Mapping[str, str] | None) -> str:
-    return ";".join(f"{name}:{value}" for name, value in (attributes or {}).items())

@@ -97,7 +97,7 @@ class Faults:
             return f"{fault.host} is no agent"
         if isinstance(fault, faults.BitRot) and not hosts[fault.host].files.names():
             return f"{fault.host} has no registry; choose a master"
-        if isinstance(fault, faults.COUNTED) and isinstance(self._world.plan, SeededPlan):
+        if isinstance(fault, faults.Counted) and isinstance(self._world.plan, SeededPlan):
             return ""  # chances apply to every disk, so this is no mistake of the test
         if isinstance(fault, _ENDING) and not hosts[fault.host].restartable:
             return f"{fault.host} runs one object, which cannot restart; give `sim.spawn` a class or a function"

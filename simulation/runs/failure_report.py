@@ -18,7 +18,7 @@ from ...protocol.messages.scheduler import Accept, Update
 from ...protocol.messages.values import Status
 from ...protocol.task_state import TaskState
 from ..world.callbacks import Callback
-from ..world.faults import COUNTED, AnyFault
+from ..world.faults import AnyFault, Counted
 from ..world.schedule import START_US
 from ..world.trace import HUMBLE, OFTEN, Event
 from ..world.world import World
@@ -140,11 +140,8 @@ def _message(world: World, event: Event, about: Sequence[str], named: Sequence[s
             return []
     elif kind in HUMBLE or kind in OFTEN or source == event.host or not {source, event.host} & set(named):
         return []
-    return [Told(event.time_us, source, event.host, brief(event.message), telling=_is_bad_news(event.message))]
-
-
-def _is_bad_news(message: Any) -> bool:
-    return isinstance(message, Update) and message.status.state not in _WELL
+    is_bad_news = isinstance(event.message, Update) and event.message.status.state not in _WELL
+    return [Told(event.time_us, source, event.host, brief(event.message), telling=is_bad_news)]
 
 
 def brief(message: Any) -> str:
@@ -232,7 +229,7 @@ def tell(
     news = [] if about else last_bad_news(world)
     head = [first, *news[:MAX_FAULTS], "", _verdict(len(faults), drawn)]
     # Timed faults have more effect.
-    causes = [f"  {fault.text()}" for fault in sorted(faults, key=lambda fault: isinstance(fault, COUNTED))]
+    causes = [f"  {fault.text()}" for fault in sorted(faults, key=lambda fault: isinstance(fault, Counted))]
     title = []
     if told:
         title = ["", f"What happened to {', '.join(about[:MAX_TASKS])}:" if about else "What happened:"]

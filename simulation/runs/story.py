@@ -16,7 +16,7 @@ from ..cluster.cluster import SimCluster
 from ..cluster.workload import AnyStep
 from ..judge.promises import Breach
 from ..judge.record import NEVER, EndedBy, Process, Record
-from ..world.faults import COUNTED, AnyFault
+from ..world.faults import AnyFault, Counted
 
 COLUMNS = 48
 """The width of the timeline's bars."""
@@ -90,10 +90,10 @@ def tell_events(steps: Sequence[AnyStep], faults: Sequence[AnyFault], until_s: f
     """Yield a line for each of the first steps and faults up to this time, in their order."""
     files = {step.file["name"]: step.file for step in steps if isinstance(step, workload.RunJob)}
     events = [_Event(step.at_us / SECOND_US, _text_of(step, files)) for step in steps]
-    events += [_Event(fault.at_us / SECOND_US, fault.text()) for fault in faults if not isinstance(fault, COUNTED)]
+    events += [_Event(fault.at_us / SECOND_US, fault.text()) for fault in faults if not isinstance(fault, Counted)]
     events = sorted((event for event in events if event.time_s <= until_s), key=lambda event: event.time_s)
     lines = [f"  {event.time_s:6.1f} s  {event.text}" for event in events]
-    lines += [f"            {fault.text()}" for fault in faults if isinstance(fault, COUNTED)]
+    lines += [f"            {fault.text()}" for fault in faults if isinstance(fault, Counted)]
     yield from lines[:MAX_EVENTS]
     if len(lines) > MAX_EVENTS:
         yield f"            and {len(lines) - MAX_EVENTS} more"

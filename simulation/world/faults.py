@@ -566,11 +566,6 @@ Eviction = Kill | Drain | Preempt
 Breakdown = Cut | Isolate | Stall | Break | Crash | Stop | Pause | FullDisk | BitRot | Clock | Copy | Stuck
 Timed = Breakdown | Eviction | RandomFaults
 AnyFault = Counted | Timed
-COUNTED = (Drop, Duplicate, Delay, Reorder, DieAtSync, SlowSync, FailSync, Launch, Sometimes)
-TIMED = (
-    *(Cut, Isolate, Stall, Break, Crash, Stop, Pause, FullDisk, BitRot, Clock, Copy, Stuck),
-    *(Kill, Drain, Preempt, RandomFaults),
-)
 
 
 def key_of(fault: Counted) -> Key:
@@ -594,7 +589,7 @@ def place_of(fault: AnyFault) -> Key | Timed:
     Args:
         fault: A value of `mesos_actor.testing.faults`.
     """
-    return key_of(fault) if isinstance(fault, COUNTED) else fault
+    return key_of(fault) if isinstance(fault, Counted) else fault
 
 
 def entry_of(fault: Counted) -> tuple[Fate | None, str]:

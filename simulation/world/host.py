@@ -127,7 +127,7 @@ class Host(Machine):
         """Called when its disk is full, or has room again."""
         self.when_power_lost: Callable[[], None] | None = None
         """Called when its machine loses power."""
-        self.when_copied: Callable[[], None] | None = None
+        self.when_copied: Callable[[], object] | None = None
         """Called to start another machine from a copy of its disk."""
         self.when_stuck: OnStuck | None = None
         """Called to freeze or resume its launcher."""

@@ -31,7 +31,6 @@ import msgspec
 
 from ...protocol.errors import ConfigError, InvalidInput
 from .faults import (
-    COUNTED,
     DISK,
     FAILS,
     HOST_FIELDS,
@@ -126,7 +125,7 @@ class Plan:
         Args:
             fault: A value of `mesos_actor.testing.faults`.
         """
-        if not isinstance(fault, COUNTED):
+        if not isinstance(fault, Counted):
             _check_times(fault)
             self.timed.append(fault)
             return

@@ -6,7 +6,6 @@ import heapq
 import itertools
 import random
 from collections.abc import Callable, Mapping
-from functools import partial
 from typing import Any
 
 from ...protocol.errors import ConfigError, MesosActorError, StorageError
@@ -133,10 +132,7 @@ class Process(ActorSystem):
     def _deliver(self, name: str, sender: Address, principal: Principal, cause: str, message: Message) -> None:
         if self._ending:
             return  # like a real process, accept no remote messages during shutdown
-        if self._schedule.now_us < self.host.paused_until_us:
-            self._enter(self._receive_from, (name, sender, principal, cause, message))
-        elif not self.over:
-            self._receive_from(name, sender, principal, cause, message)
+        self._enter(self._receive_from, (name, sender, principal, cause, message))
 
     def _receive_from(self, name: str, sender: Address, principal: Principal, cause: str, message: Message) -> None:
         cell = self.cells.get(name)
@@ -146,32 +142,27 @@ class Process(ActorSystem):
             self._call(cell, cause, cell.actor.on_message, sender, message)
         elif (port := self.ports.get(name)) is not None:
             self._kernel.trace.happened("message", self.host.name, name, sender, cause, message)
-            try:
-                port.on_message(sender, cause, principal, message)
-            except Exception as error:  # noqa: BLE001 as in `guarded`
-                self._port_raised(name, error)
+            self.guarded(name, port.on_message, sender, cause, principal, message)
             self._flush_port(name, port)
         else:
             self._dead_letter(name, sender, cause, message)
         self._finish()
 
-    def guarded(self, name: str, call: Callable[[], object]) -> None:
+    def guarded(self, name: str, call: Callable[..., object], *args: Any) -> None:
         """Call into a port. A StorageError ends the process; any other error is a bug in the port."""
         if self.over:
             return
         try:
-            call()
-        except Exception as error:  # noqa: BLE001 whatever it was, it is the port's failure
-            self._port_raised(name, error)
-
-    def _port_raised(self, name: str, error: Exception) -> None:
-        if isinstance(error, StorageError):
+            call(*args)
+        except ProcessOver:
+            return
+        except StorageError as error:
             self.host.failure = error
             self._log("error", "process_failing", {"kind": "StorageError", "text": str(error)}, name, "")
             self.host.process_over("failed")
-        elif isinstance(error, AssertionError):
-            raise error
-        elif not isinstance(error, ProcessOver):
+        except AssertionError:
+            raise
+        except Exception as error:  # noqa: BLE001 whatever it was, it is the port's failure
             self._kernel.actor_failed(self.host.name, name, error)
 
     def _arrive_locally(self, name: str, sender: Address, cause: str, data: bytes) -> None:
@@ -193,18 +184,14 @@ class Process(ActorSystem):
 
     def _flush_port(self, name: str, port: Port) -> None:
         on_flush = getattr(port, "on_flush", None)  # `isinstance` with a Protocol is slow
-        if on_flush is None or self.over:
-            return
-        try:
-            on_flush()
-        except Exception as error:  # noqa: BLE001 as in `guarded`
-            self._port_raised(name, error)
+        if on_flush is not None:
+            self.guarded(name, on_flush)
 
     def _lose_links(self, node: Node) -> None:
         self._kernel.trace.happened("link_lost", self.host.name, "", detail=node)
         for name, port in self.ports.items():
             if on_link_lost := getattr(port, "on_link_lost", None):
-                self.guarded(name, partial(on_link_lost, node))
+                self.guarded(name, on_link_lost, node)
                 self._flush_port(name, port)
         for cell in list(self.cells.values()):
             self._lose_link(cell, node)

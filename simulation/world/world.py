@@ -20,7 +20,7 @@ from ...protocol.ids import Principal
 from ...protocol.messages.base import Message
 from . import faults
 from .callbacks import CallbackLog
-from .faults import TIMED, AnyFault, Timed, hosts_of
+from .faults import AnyFault, Timed, hosts_of
 from .guards import guarded
 from .host import Host
 from .kernel import Kernel, WorldSettings
@@ -206,14 +206,14 @@ class World:
         Args:
             fault: A value of `mesos_actor.testing.faults`.
         """
-        if isinstance(fault, TIMED) and fault.at_us < self.elapsed_us:
+        if isinstance(fault, Timed) and fault.at_us < self.elapsed_us:
             at_s = fault.at_us / 1e6
             now_s = self.elapsed_us / 1e6
             raise ConfigError(f"{fault.kind} at {at_s:g} s: it is {now_s:g} s already; choose a later time")
-        if not isinstance(fault, TIMED) and (passed := self.plan.asked(fault)) > fault.nth:
+        if not isinstance(fault, Timed) and (passed := self.plan.asked(fault)) > fault.nth:
             raise ConfigError(f"nth {fault.nth} of {fault.kind}: {passed} have passed already; choose a later one")
         self.plan.add(fault)
-        if isinstance(fault, TIMED):
+        if isinstance(fault, Timed):
             self._arrange([fault])
 
     def cut(self, one: str, other: str, *, one_way: bool = False) -> None:

@@ -17,7 +17,6 @@ from ...protocol.ownership import EXECUTOR_PRINCIPAL
 from ...protocol.senders import Sender
 from ..gateway.answers import CallError
 from ..gateway.routes import Route, dispatch
-from ..history.accountant import Accountant
 from .agent.endpoints import AgentEndpoints
 from .agent.executor_api import ExecutorApi
 from .agent.files import FileServer
@@ -37,15 +36,12 @@ class AgentApis:
     `work_dir` holds the sandboxes."""
 
     def __init__(self, work_dir: str, agent: Agent) -> None:
-        self._view = view = AgentView(agent.settings, work_dir, agent.registration, agent.workload, agent.resources)
-        self._endpoint = agent.settings.http_endpoint
+        self._view = view = AgentView(agent, work_dir)
         self._executor_api = ExecutorApi(view, agent.executors)
         self._native = NativeExecutors(view, agent.executors, self._executor_api)
         self._files = files = FileServer(view)
         self._nested = NestedContainers(agent.sessions)
-        measurements = Measurements(
-            view, agent.reports, agent.requests, agent.conditions, agent.extensions.get(Accountant)
-        )
+        measurements = Measurements(view, agent)
         endpoints = AgentEndpoints(view, measurements)
         self._process = process = ProcessEndpoints(view.flags, measurements.metrics, "slave", FAMILIES)
         operator_api = AgentOperatorApi(view, process, files, measurements, self._nested)
@@ -71,7 +67,7 @@ class AgentApis:
     @on_event("agent_started")
     def on_start(self, ctx: Context) -> None:
         self._view.started_us = ctx.now_us
-        ctx.log("http", address=self._endpoint)
+        ctx.log("http", address=self._view.settings.http_endpoint)
         self._native.recover(ctx)
 
     @handles(HttpRequest, sender=Sender.PORT)

@@ -264,17 +264,15 @@ class ClientActor(CallbackActor):
                 self._problem = f"the supervisor does not run ({message.text}); see: mesos-actor status"
                 self._unavailable_us = self._unavailable_us or ctx.now_us
             elif message.reason in ASK_ELSEWHERE and sender == self._search.current:
-                self._follow(message.leader if isinstance(message, Refused) else Address(""))
+                leader = message.leader if isinstance(message, Refused) else Address("")
+                if not self._search.follow(leader):
+                    self._search.advance()
             self._retry_soon(ctx)
         else:
             refused = list(self._pending) if message.operation_id == self._submission else [message.operation_id]
             self._submission = OperationId("")
             for operation_id in refused:
                 self._end_order(ctx, operation_id, InvalidInput(message.text))
-
-    def _follow(self, leader: Address) -> None:
-        if not self._search.follow(leader):
-            self._search.advance()
 
     def _is_overload(self, message: OperationResult | Refused) -> bool:
         return message.reason == "full" and (message.operation_id != self._submission or self._times_full < MAX_FULL)

@@ -279,12 +279,10 @@ class Codec:
         try:
             args, kwargs = _ARGUMENTS.decode(data)
             positional, named = self._plan(function, len(args), tuple(kwargs))
-            return (
-                [decoder.decode(raw) for decoder, raw in zip(positional, args, strict=True)],
-                {key: decoder.decode(kwargs[key]) for decoder, key in zip(named, kwargs, strict=True)}
-                if kwargs
-                else {},
-            )
+            values = [decoder.decode(raw) for decoder, raw in zip(positional, args, strict=True)]
+            if not kwargs:
+                return values, {}
+            return values, {key: decoder.decode(kwargs[key]) for decoder, key in zip(named, kwargs, strict=True)}
         except _DECODING_ERRORS as error:
             raise InvalidInput(f"the arguments of {function.__qualname__}: {error}") from None
 

@@ -335,9 +335,8 @@ class HistoryPort:
                 self._report_problem(name, "")
         for name in others:
             if name not in self._peers:
-                self._peers[name] = _Peer(
-                    name, self.store.cursors.get(name, ReplicationCursor()) if self.store else ReplicationCursor()
-                )
+                cursors = self.store.cursors if self.store else {}
+                self._peers[name] = _Peer(name, cursors.get(name, ReplicationCursor()))
 
     def begin_copy_check(self) -> Callable[[Sequence[str]], bool]:
         """Return a function that says whether a majority of the given masters has all rows that are confirmed by now.

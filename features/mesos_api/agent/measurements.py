@@ -8,10 +8,8 @@ from collections.abc import Callable, Mapping
 from msgspec.structs import asdict
 
 from ....actors.actor import SECOND_US, Context, handles
-from ....actors.agent_parts.client_requests import ClientRequests
-from ....actors.agent_parts.status_updates import StatusUpdates
+from ....actors.agent import Agent
 from ....actors.agent_parts.workload import Executor, TaskRun
-from ....actors.conditions import Conditions
 from ....actors.metrics.series import Metrics, resource_series, series
 from ....protocol.ids import Address, ContainerId, Principal, local
 from ....protocol.messages.containers import Usage
@@ -79,9 +77,11 @@ def snapshot(view: AgentView, updates: Mapping[str, int], now_us: int) -> Metric
     return dict(sorted((named | dict.fromkeys(OF_ABSENT_FEATURES, 0.0)).items()))
 
 
-def agent_series(view: AgentView, reports: StatusUpdates, conditions: Conditions, accountant: Accountant) -> Metrics:
+def agent_series(view: AgentView, agent: Agent) -> Metrics:
     """Return the Prometheus series of the agent and its launcher. They name no role: every principal may read them."""
     workload = view.workload
+    accountant = agent.extensions.get(Accountant)
+    streams = agent.reports.streams.streams.values()
     live = [run for run in workload.runs() if not run.stream.terminal]
     tasks = Counter(run.stream.state for run in live)
     held = [((), run.task.resources) for run in live]
@@ -89,11 +89,11 @@ def agent_series(view: AgentView, reports: StatusUpdates, conditions: Conditions
     started = sum(bool(container.pid) for container in workload.containers.values())
     return {
         series("agent_registered"): view.registration.connected,
-        **{series("agent_condition", condition.kind): 1 for condition in conditions.all},
+        **{series("agent_condition", condition.kind): 1 for condition in agent.conditions.all},
         **resource_series("agent_resource_capacity", [((), view.settings.resources)]),
         **resource_series("agent_resource_allocated", held),
         **{series("agent_tasks", state.lower()): count for state, count in tasks.items()},
-        series("agent_unacknowledged_updates"): sum(len(stream.pending) for stream in reports.streams.streams.values()),
+        series("agent_unacknowledged_updates"): sum(len(stream.pending) for stream in streams),
         series("agent_history_unconfirmed_tasks"): len(accountant.ended),
         series("agent_history_dropped_tasks"): accountant.dropped,
         series("launcher_containers", "starting"): len(workload.containers) - started,
@@ -138,19 +138,9 @@ def statistics(executor: ExecutorView, usage: Usage) -> Json:
 class Measurements:
     """Asks the host and the containerizer for current figures. Methods raise CallError when too many requests wait."""
 
-    def __init__(
-        self,
-        view: AgentView,
-        reports: StatusUpdates,
-        requests: ClientRequests,
-        conditions: Conditions,
-        accountant: Accountant,
-    ) -> None:
-        self._accountant = accountant
-        self._conditions = conditions
+    def __init__(self, view: AgentView, agent: Agent) -> None:
         self._view = view
-        self._reports = reports
-        self._requests = requests
+        self._agent = agent
         self._waiting: dict[int, Callable[[Context, Metrics], None]] = {}
 
     def metrics(self, ctx: Context, exchange: int, then: Callable[[Context, Metrics], None]) -> None:
@@ -163,8 +153,8 @@ class Measurements:
     @handles(HostLoad, sender=Sender.PORT)
     def on_host_load(self, ctx: Context, _sender: Address, load: HostLoad) -> None:
         if then := self._waiting.pop(load.exchange, None):
-            found = snapshot(self._view, self._reports.counts, ctx.now_us) | of_host(load)
-            then(ctx, found | agent_series(self._view, self._reports, self._conditions, self._accountant))
+            found = snapshot(self._view, self._agent.reports.counts, ctx.now_us) | of_host(load)
+            then(ctx, found | agent_series(self._view, self._agent))
 
     def containers(
         self, ctx: Context, reader: Principal, then: Callable[[Context, list[tuple[ExecutorView, Json]]], None]
@@ -173,14 +163,8 @@ class Measurements:
 
         def measured(ctx: Context, usages: Mapping[ContainerId, Usage]) -> None:
             visible = (executor for executor in self._view.running() if self._view.is_visible(reader, executor))
-            then(
-                ctx,
-                [
-                    (executor, statistics(executor, usages[executor.container_id]))
-                    for executor in visible
-                    if executor.container_id in usages
-                ],
-            )
+            sampled = (executor for executor in visible if executor.container_id in usages)
+            then(ctx, [(executor, statistics(executor, usages[executor.container_id])) for executor in sampled])
 
-        if not self._requests.measure(ctx, measured, reader):
+        if not self._agent.requests.measure(ctx, measured, reader):
             raise CallError(503)

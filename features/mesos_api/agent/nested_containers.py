@@ -275,10 +275,8 @@ class NestedContainers:
             raise CallError(415, f"Expecting 'Message-Content-Type' of {JSON} or {PROTOBUF}")
         if len(self._inputs) >= MAX_INPUTS:
             raise CallError(503, f"{MAX_INPUTS} input streams are open already; try again")
-        if (
-            sum(pending.request.principal == request.principal for pending in self._inputs.values())
-            >= MAX_INPUTS_PER_PRINCIPAL
-        ):
+        own = sum(pending.request.principal == request.principal for pending in self._inputs.values())
+        if own >= MAX_INPUTS_PER_PRINCIPAL:
             raise CallError(503, f"'{request.principal}' has {MAX_INPUTS_PER_PRINCIPAL} input streams open; close one")
         self._inputs[request.exchange] = _Input(request, RecordReader(MAX_INPUT_RECORD_BYTES))
         if not request.more:

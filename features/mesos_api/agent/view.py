@@ -12,11 +12,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from ....actors.agent_parts.agent_resources import AgentResources
+from ....actors.agent import Agent
 from ....actors.agent_parts.client_requests import may_see
-from ....actors.agent_parts.registration import Registration
-from ....actors.agent_parts.workload import Executor, TaskRun, Workload
-from ....actors.settings import AgentSettings
+from ....actors.agent_parts.workload import Executor, TaskRun
 from ....protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, TaskId, node_of
 from ....protocol.messages.http import HttpRequest
 from ....protocol.messages.values import FrameworkInfo, TaskReport
@@ -68,21 +66,14 @@ class FrameworkView(NamedTuple):
 class AgentView:
     """Reads the agent's tables. `work_dir` is the absolute path of the directory that holds `sandboxes`."""
 
-    def __init__(
-        self,
-        settings: AgentSettings,
-        work_dir: str,
-        registration: Registration,
-        workload: Workload,
-        resources: AgentResources,
-    ) -> None:
-        self.resources = resources
-        self.settings = settings
-        self.registration = registration
-        self.workload = workload
+    def __init__(self, agent: Agent, work_dir: str) -> None:
+        self.resources = agent.resources
+        self.settings = agent.settings
+        self.registration = agent.registration
+        self.workload = agent.workload
         self.sandboxes = f"{work_dir}/sandboxes"
         self.started_us = 0
-        self.address = f"tcp://{settings.http_endpoint}/agent"
+        self.address = f"tcp://{agent.settings.http_endpoint}/agent"
         self._work_dir = work_dir
 
     @property

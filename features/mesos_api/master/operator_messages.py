@@ -282,22 +282,11 @@ class OperatorReads:
     def frameworks(self) -> bytes:
         """A GetFrameworks."""
         state = self._mirror.state
-
-        def written(is_completed: bool) -> Iterable[bytes]:
-            found = (
-                framework
-                for framework in state.frameworks.values()
-                if bool(framework.row.unregistered_us) == is_completed
-            )
-            return (
-                self.writer.write(f"{GETS}Frameworks.Framework", framework_message(entry, state.agents))
-                for entry in found
-            )
-
-        return self.writer.joined(
-            f"{GETS}Frameworks",
-            {"frameworks": written(is_completed=False), "completed_frameworks": written(is_completed=True)},
-        )
+        parts: dict[str, list[bytes]] = {"frameworks": [], "completed_frameworks": []}
+        for framework in state.frameworks.values():
+            written = self.writer.write(f"{GETS}Frameworks.Framework", framework_message(framework, state.agents))
+            parts["completed_frameworks" if framework.row.unregistered_us else "frameworks"].append(written)
+        return self.writer.joined(f"{GETS}Frameworks", parts)
 
     def executors(self, reader: Principal) -> bytes:
         """A GetExecutors."""

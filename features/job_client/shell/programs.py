@@ -37,7 +37,8 @@ class ProgramJob:
         self._cluster = cluster
         self._entrance = entrance
         self._log = log
-        written = {"failover_timeout": FAILOVER_TIMEOUT_S} | batch_of("job", {**options, **STAND_IN})
+        written = batch_of("job", {**options, **STAND_IN})
+        written.setdefault("failover_timeout", FAILOVER_TIMEOUT_S)
         self._pins = ImagePins(cluster, written.get("role", "*"))
 
         self._unsent = with_local_files(written)

@@ -82,7 +82,7 @@ class ProgramJob:
             admitted, _ = admit(
                 self._cluster, self._entrance, data, spec, pins=self._pins, are_archives_sent=are_archives_sent
             )
-            if admitted is not data:
+            if admitted != data:
                 spec = batch_spec(admitted)
         return admitted, spec
 

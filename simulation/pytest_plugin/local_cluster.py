@@ -256,16 +256,25 @@ class LocalCluster:
             process's status and last log lines.
         """
         lines = [f"{failed.name} has failed: {failed.failure!r}\n" for failed in self._frameworks if failed.failure]
-        try:
-            lines += map(self._describe_failure, self._failed_tasks()[:MAX_FAILED_TASKS])
-            lines += ["mesos-actor tasks", self._run_command("tasks")]
-        except MesosActorError as error:
-            lines.append(f"The tasks cannot be listed: {error}")
+        lines += self._describe_tasks()
 
         for member in self.members.values():
             last_lines = member.tail().splitlines()[-LOG_LINES:]
             lines += ["", f"{member.name}, which {'runs' if member.up else 'has ended'}: {member.log}", *last_lines]
         return "\n".join(lines)
+
+    def _describe_tasks(self) -> list[str]:
+        ended = [name for name in self._master_ports if not self.members[name].up]
+        if ended and 2 * len(ended) >= len(self._master_ports):
+            return [f"The tasks cannot be listed without {' and '.join(ended)}."]
+
+        lines: list[str] = []
+        try:
+            lines += map(self._describe_failure, self._failed_tasks()[:MAX_FAILED_TASKS])
+            lines += ["mesos-actor tasks", self._run_command("tasks")]
+        except MesosActorError as error:
+            lines.append(f"The tasks cannot be listed: {error}")
+        return lines
 
     def _failed_tasks(self) -> list[TaskRow]:
         """Oldest first. An existing cluster also has failures from before this test."""

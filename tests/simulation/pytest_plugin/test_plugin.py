@@ -233,12 +233,17 @@ def test_a_real_cluster_that_fails_a_test_has_last_words(pytester: pytest.Pytest
         def test_real(cluster):
             cluster.agents[1].crash()
             cluster.until(lambda: False, within_s=0.1)
+
+        def test_without_a_master(cluster):
+            cluster.master.crash()
+            assert False
         """
     )
 
     result = pytester.runpytest()
 
-    result.assert_outcomes(failed=1)
+    result.assert_outcomes(failed=2)
+    result.stdout.fnmatch_lines(["The tasks cannot be listed without master.", "*", "master, which has ended: *"])
     result.stdout.fnmatch_lines(
         [
             *("*Captured cluster call*", "mesos-actor tasks", "*", "master, which runs: */cluster/master.log"),

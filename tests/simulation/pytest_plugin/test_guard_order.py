@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.runtime.credentials import credentials
 from mesos_actor.testing import SimCluster
-
-
-@pytest.fixture
-def _own_home() -> None:
-    """Replaces our suite's fixture, which removes every variable of mesos-actor, and so the early guard."""
 
 
 def refusal() -> str:
@@ -27,6 +24,15 @@ def early_refusal() -> str:
 
 def test_a_fixture_before_sim_is_guarded(early_refusal: str, sim: SimCluster) -> None:
     assert "the fixture `cluster`" in early_refusal
+
+
+@pytest.fixture
+def early_path() -> str:
+    return os.environ["PATH"]
+
+
+def test_a_fixture_before_sim_finds_our_slurm_commands(early_path: str, sim: SimCluster) -> None:
+    assert early_path == os.environ["PATH"]
 
 
 def test_an_undo_lifts_no_guard(sim: SimCluster, monkeypatch: pytest.MonkeyPatch) -> None:

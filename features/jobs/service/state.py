@@ -444,12 +444,16 @@ class ServiceState(DesiredService):
             self._record_revision(failed, FAILED, why)
             return
 
+        # The new version may have migrated the data of each slot whose old task has ended.
+        is_one_way = bool(self.spec.volumes) and not self.spec.update.auto_rollback
         for copy in self.watched():
-            if self.spec.volumes:
+            if is_one_way and copy.successor is not None and not copy.task_id:
+                self._take_over(copy, copy.successor)
+            elif self.spec.volumes:
                 self._keep_serving_successor(copy)
             self._drop_successor(copy)
             has_failed = copy.failures and not copy.task_id and copy.version == self.version
-            if has_failed and self.former is not None and not self.is_proven:
+            if has_failed and self.former is not None and not (self.is_proven or is_one_way):
                 copy.version = self.former.number
                 copy.failures = 0
                 copy.not_before_us = 0

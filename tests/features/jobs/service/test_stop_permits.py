@@ -164,3 +164,20 @@ def test_a_lost_request_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
 
     assert lost
     assert scene.tasks("db") == ["db.0.2", "db.1.2", "db.2.2"]
+
+
+@pytest.mark.parametrize("mistake", [{"readiness_check": {"http": "/quorum/9"}}, {"command": ["false"]}])
+def test_without_rollback_the_old_version_never_gets_migrated_data(mistake: dict[str, Any]) -> None:
+    scene = StoreScene(update={"start_within": "60s", "auto_rollback": False})
+
+    scene.change(**mistake)
+    scene.sim.run(150)
+
+    assert scene.show("db")["update"]["stopped"]
+    assert sorted(copy["version"] for copy in scene.show("db")["copies"]) == [0, 0, 1]
+
+    scene.change(env={"MENDED": "yes"}, update={})  # the host may be withheld for a minute, so more time is needed
+    scene.sim.run(200)
+
+    assert [copy["version"] for copy in scene.show("db")["copies"]] == [2, 2, 2]
+    assert scene.problems() == ""

@@ -14,7 +14,6 @@ import pytest
 
 from mesos_actor.apps.resident.front import OFF_VARIABLE
 from mesos_actor.isolation.selection import possible_here
-from mesos_actor.protocol.environment import TEST_MASTERS
 from tests import no_literals
 from tests.residents import residents_at
 
@@ -84,7 +83,7 @@ def _own_home(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPath
     for name in ("XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR"):
         monkeypatch.delenv(name, raising=False)
     for name in list(os.environ):
-        if name.startswith("MESOS_ACTOR_") and name != TEST_MASTERS:  # the plugin's guard has set that one
+        if name.startswith("MESOS_ACTOR_"):
             monkeypatch.delenv(name)
     monkeypatch.setenv(OFF_VARIABLE, "1")  # a test takes the path through a resident process only if it asks for that
 

@@ -301,9 +301,12 @@ def _mesos_actor_guard_first(request: pytest.FixtureRequest) -> Iterator[None]:
 
     from unittest import mock
 
+    from ...protocol.environment import NO_MASTERS, TEST_MASTERS
+
+    path = os.pathsep.join([request.getfixturevalue("_mesos_actor_slurm_dir"), *os.get_exec_path()])
+
     # This restores all variables last, in whichever order our patches and the test's are undone.
-    with mock.patch.dict(os.environ):
-        request.getfixturevalue("_mesos_actor_no_cluster")
+    with mock.patch.dict(os.environ, {TEST_MASTERS: NO_MASTERS, "PATH": path}):
         yield
 
 

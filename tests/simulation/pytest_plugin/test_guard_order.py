@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-import os
+import shutil
 
 import pytest
 
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.runtime.credentials import credentials
 from mesos_actor.testing import SimCluster
+
+
+@pytest.fixture
+def _own_home() -> None:
+    """Replaces our suite's fixture, which removes every variable of mesos-actor, and so the early guard."""
 
 
 def refusal() -> str:
@@ -27,12 +32,12 @@ def test_a_fixture_before_sim_is_guarded(early_refusal: str, sim: SimCluster) ->
 
 
 @pytest.fixture
-def early_path() -> str:
-    return os.environ["PATH"]
+def early_sbatch() -> str | None:
+    return shutil.which("sbatch")
 
 
-def test_a_fixture_before_sim_finds_our_slurm_commands(early_path: str, sim: SimCluster) -> None:
-    assert early_path == os.environ["PATH"]
+def test_a_fixture_before_sim_finds_our_slurm_commands(early_sbatch: str | None, sim: SimCluster) -> None:
+    assert early_sbatch == shutil.which("sbatch")
 
 
 def test_an_undo_lifts_no_guard(sim: SimCluster, monkeypatch: pytest.MonkeyPatch) -> None:

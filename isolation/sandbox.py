@@ -41,7 +41,7 @@ from ..protocol.messages.containers import (
 )
 from ..protocol.ports import Outlet
 from ..protocol.senders import Sender, may_send
-from ..protocol.shared_reads import with_others
+from ..protocol.shared_reads import read_whole_files, with_others
 from ..runtime.removal_text import removal_error
 from .curve_files import CurveFiles
 from .directory_pages import DirectoryPages
@@ -181,8 +181,8 @@ def read_piece(sandbox: str, path: str, offset_bytes: int, length_bytes: int) ->
     try:
         return _read_file(sandbox, path, offset_bytes, length_bytes)
     except OSError as error:
-        if error.errno == errno.ENOENT and _former_file(sandbox, path):
-            return FileData(_NO_ID, max(0, offset_bytes), 0)
+        if error.errno == errno.ENOENT and (former := _former_file(sandbox, path)):
+            return FileData(_NO_ID, max(0, offset_bytes), 0, mode=former.mode)
         if error.errno == errno.EXDEV:
             raise ReadError(f"path: {path!r} leads out of the sandbox") from None
         raise ReadError(f"path: cannot read {path!r}: {error.strerror}") from None
@@ -235,10 +235,11 @@ def _read_file(sandbox: str, path: str, offset_bytes: int, length_bytes: int) ->
         begin = max(0, found.st_size + offset_bytes) if offset_bytes < 0 else offset_bytes
         if begin < found.st_size:
             data = os.pread(descriptor, min(length_bytes, MAX_READ_BYTES, found.st_size - begin), begin)
-            return FileData(_NO_ID, begin, found.st_size, data, version=_version(os.fstat(descriptor)))
+            version = _version(os.fstat(descriptor))
+            return FileData(_NO_ID, begin, found.st_size, data, version=version, mode=found.st_mode)
     if begin > found.st_size and path in STREAMS and (span := _of_stream(sandbox, path, begin, length_bytes)):
         return FileData(_NO_ID, span.begin_bytes, span.size_bytes, span.data)  # just rotated, not truncated by the task
-    return FileData(_NO_ID, begin, found.st_size, version=_version(found))
+    return FileData(_NO_ID, begin, found.st_size, version=_version(found), mode=found.st_mode)
 
 
 def _of_stream(sandbox: str, name: str, offset_bytes: int, length_bytes: int) -> Span | None:
@@ -308,6 +309,9 @@ class FileSandbox:
             self._readers.run(partial(self._read, message), partial(self._outlet.send, sender), message.team_name)
 
     def _read(self, message: ReadFile) -> FileData:
+        if message.whole_files:
+            return read_whole_files(message, self._read)
+
         try:
             sandbox = sandbox_of(self._work_dir, message.framework_id, message.container_id)
         except InvalidInput as error:

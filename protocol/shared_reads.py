@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from .flow import PIECE_BYTES
-from .messages.containers import FileData, ReadFile
+from .flow import MIN_PIECE_BYTES, PIECE_BYTES
+from .messages.containers import FileData, ReadFile, WholeFile
 
 
 def with_others(request: ReadFile, answer: FileData, read: Callable[[ReadFile], FileData | None]) -> FileData:
@@ -22,3 +22,19 @@ def with_others(request: ReadFile, answer: FileData, read: Callable[[ReadFile], 
             room_bytes -= len(other.data)
             contents.append(other.data if len(other.data) == other.size_bytes else None)
     return replace(answer, others=tuple(contents))
+
+
+def read_whole_files(request: ReadFile, read: Callable[[ReadFile], FileData]) -> FileData:
+    """Answer `request.whole_files`. A file is left out unless its content and its mode are all that there is to say."""
+    room_bytes = min(request.length_bytes, PIECE_BYTES)
+    files: list[WholeFile | None] = []
+    for place in request.whole_files:
+        piece = read(
+            ReadFile(place.container_id, request.framework_id, place.path, 0, min(room_bytes, MIN_PIECE_BYTES))
+        )
+        if piece.error or piece.direct or piece.warning or not piece.mode or len(piece.data) != piece.size_bytes:
+            files.append(None)
+        else:
+            room_bytes -= len(piece.data)
+            files.append(WholeFile(piece.data, piece.mode))
+    return FileData(request.operation_id, 0, 0, whole_files=tuple(files))

@@ -31,7 +31,9 @@ from ..protocol.messages.scheduler import Refused
 from ..protocol.messages.values import DirectOutput
 from ..protocol.task_state import TERMINAL, TaskState
 from .client import Client, new_id
+from .fan_out import OUT_OF_TURN_BYTES, await_turn, crowding_s
 from .progress import tell, tell_once
+from .read_ahead import find_read_ahead
 from .removal_text import removal_error, utc_text
 
 if TYPE_CHECKING:
@@ -120,7 +122,13 @@ class SandboxClient:
             self._task["state"] = TaskState.GONE
 
     async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
-        answer = await (self._ask_patiently if self.is_patient else self._ask_holder)(request)
+        ask = self._ask_patiently if self.is_patient else self._ask_holder
+        answer = await ask(request)
+        deadline_s = time.monotonic() + crowding_s()
+        while _is_busy(answer) and time.monotonic() < deadline_s:  # our other requests may have filled the agent
+            await self.client.sleep(START_POLL_S)
+            answer = await ask(request)
+
         subject = f"{request.path or '.'} of {self.task_id}"
         if isinstance(answer, Refused) and answer.reason == "unauthorized" and (removed := await self._why_removed()):
             raise ResultLost(f"{subject}: {removed}")
@@ -198,7 +206,7 @@ class SandboxClient:
         of_leader = replace(request, agent_id=agent_id, operation_id=new_id())
         self._is_saved = True
         if not self._task["agent_address"]:
-            return await self.client.read_saved(of_leader)
+            return await self._read_saved(of_leader)
         if agent_id in self.client.silent_agents and (saved := await self._find_saved(of_leader)):
             return saved
 
@@ -212,18 +220,22 @@ class SandboxClient:
             return saved
 
         if answer is None:
-            return await self.client.read_saved(of_leader)
+            return await self._read_saved(of_leader)
         # A new agent at the same address knows neither the sandbox nor its owner.
         if not isinstance(answer, FileData | FileList) or answer.problem == "removed":
             return await self._find_saved(of_leader) or answer
         self._is_saved = False
         return answer
 
+    async def _read_saved(self, request: ReadFile | ListFiles) -> Message:
+        await await_turn()  # the leader allows a user few reads at once, and a late answer is soon asked for again
+        return await self.client.read_saved(request)
+
     async def _find_saved(self, request: ReadFile | ListFiles) -> Message | None:
         if self._task["state"] not in TERMINAL:
             return None
         try:
-            answer = await self.client.read_saved(request)
+            answer = await self._read_saved(request)
         except (InvalidInput, Unavailable):  # the caller reports what happened at the agent
             return None
         return answer if isinstance(answer, FileData | FileList) and answer.problem != "not-saved" else None
@@ -237,7 +249,7 @@ class SandboxClient:
             timeout_s = max(timeout_s, (flow.open_bytes + request.length_bytes) // SLOWEST_BYTES_PER_S)
         silences = 0
         while agent:
-            answer = await self.client.ask(agent, request, request.operation_id, timeout_s)
+            answer = await self.client.ask(agent, request, request.operation_id, timeout_s + crowding_s())
             if answer is not None:
                 return answer
 
@@ -253,6 +265,9 @@ class SandboxClient:
 
     async def read(self, path: str, offset_bytes: int, length_bytes: int = PIECE_BYTES) -> FileData:
         """Return part of a file; a negative offset counts from the end."""
+        if (whole := find_read_ahead(self.container_id, path)) is not None and offset_bytes >= 0:
+            return FileData(new_id(), offset_bytes, len(whole.data), whole.data[offset_bytes:][:length_bytes])
+
         if path not in self.direct:
             answer = await self._ask(self.read_request(path, offset_bytes, length_bytes), FileData)
             self._warn(answer.warning)
@@ -305,8 +320,9 @@ class SandboxClient:
         if not lines:
             return size_bytes
         end = size_bytes - 1  # a final newline begins no line
+        length_bytes = min(PIECE_BYTES, OUT_OF_TURN_BYTES) if crowding_s() else PIECE_BYTES
         while end > 0:
-            start = max(0, end - PIECE_BYTES)
+            start = max(0, end - length_bytes)
             data = await self._read_last_part(path, start, end)
             begin = end - len(data)
             head, *last = data.rsplit(b"\n", lines)
@@ -392,6 +408,7 @@ class SandboxClient:
 
     async def _catch_up(self, path: str, cursor: FileCursor) -> AsyncGenerator[bytes, None]:
         """Yield the bytes that the file is known to have after the cursor, until it is rotated or truncated."""
+        await await_turn()
         requests = self.read_requests(path, cursor.offset_bytes, cursor.offset_bytes + cursor.lag_bytes)
         async with aclosing(self.ask_each(requests, FileData)) as answers:
             async for _, answer in answers:

@@ -38,6 +38,8 @@ class Activity:
         self.text = text
         self.fraction: float | None = None
         self.began_s = monotonic()
+        self.moved_s = self.began_s
+        """Of several activities, the one with the latest time here is shown."""
 
     def line(self, now_s: float, width: int) -> str:
         """Return the progress line, shorter than `width`."""
@@ -78,7 +80,8 @@ class _Line:
         with contextlib.suppress(OSError):  # the terminal has closed, or is not ours
             if due and not self.is_busy and self.is_in_foreground():
                 self.is_drawn = True
-                os.write(2, ERASE + due[-1].line(now_s, os.get_terminal_size(2).columns or 80).encode())
+                latest = max(reversed(due), key=lambda waiting: waiting.moved_s)
+                os.write(2, ERASE + latest.line(now_s, os.get_terminal_size(2).columns or 80).encode())
 
     def erase(self) -> None:
         if self.is_drawn:

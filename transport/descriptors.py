@@ -7,10 +7,14 @@ own files above it.
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import os
 import resource
 from collections.abc import Callable
 from typing import TypeVar
+
+from ..protocol.errors import MesosActorError
 
 RESERVED = 64
 """A registry opens a few files at once. While one is opened above the soft limit, connections may take a few more."""
@@ -18,6 +22,8 @@ LOW = 4_096
 """A lower limit causes a warning at start: each agent, client and executor takes one descriptor."""
 MOST = 1 << 20
 """The limit is never raised above this."""
+PER_LINK = 12
+"""A client's link takes four descriptors, and seven through a relay. The rest is left for the program's files."""
 
 T = TypeVar("T")
 
@@ -46,6 +52,37 @@ def limit() -> int:
     """The number of descriptors this process may open, excluding the reserved ones."""
     soft = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     return MOST if soft == resource.RLIM_INFINITY else soft
+
+
+def max_links() -> int:
+    """The number of hosts to which a client that asks many stays connected."""
+    return max(1, min(1_000, limit() // PER_LINK))
+
+
+def make_room(count: int) -> None:
+    """See to it that `count` descriptors are free, if need be by a higher soft limit. Raises MesosActorError."""
+    if _are_free(count):
+        return
+
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    most = MOST if hard == resource.RLIM_INFINITY else hard
+    if not _inherited:  # a daemon keeps its reserve
+        with contextlib.suppress(OSError, ValueError):  # macOS has a further limit; the error below covers that
+            resource.setrlimit(resource.RLIMIT_NOFILE, (min(most, 2 * (soft + count)), hard))
+    if not _are_free(count):
+        raise MesosActorError(
+            f"this program may have only {limit():,} files open, too few for its connections; raise `ulimit -n`"
+        )
+
+
+def _are_free(count: int) -> bool:
+    with contextlib.ExitStack() as opened:
+        try:
+            for _ in range(count):
+                opened.callback(os.close, os.open(os.devnull, os.O_RDONLY))
+        except OSError as error:
+            return error.errno != errno.EMFILE
+    return True
 
 
 def reserved(open_file: Callable[[], T]) -> T:

@@ -28,7 +28,7 @@ import zmq
 
 from mesos_actor._version import __version__
 
-from ..protocol.errors import ConfigError, LocalError, SecurityError
+from ..protocol.errors import ConfigError, LocalError, MesosActorError, SecurityError
 from ..protocol.ids import Address, ContainerId, Node, Principal, address
 from ..protocol.messages.base import Message
 from ..protocol.messages.questions import Refused
@@ -73,7 +73,8 @@ CLOSING_REASONS = (SENDS_TOO_MUCH, FRAME_TOO_FULL, FULL, TOO_MANY, DOES_NOT_READ
 """Reasons that also close the TCP connection, because a peer that ignores the notice would keep sending."""
 GOODBYE_S = 0.2
 """The time allowed for sending the notice before the connection is closed."""
-_ORDINARY_ENDS = ("disconnected", "idle", "peer:idle")
+_HUNG_UP = "hung-up"
+_ORDINARY_ENDS = (_HUNG_UP, "disconnected", "idle", "peer:idle")
 _ZERO_COPY_RECV = 10
 """An option of zmq_ctx_set(3), for which pyzmq has no name."""
 _LOCAL = Principal("local")
@@ -334,6 +335,20 @@ class ZmqTransport:
         else:
             link.watched = True
 
+    def connect(self, node: Node) -> None:
+        """Dial `node` unless it has a link. Raises MesosActorError if a limit of this process is in the way."""
+        if node in self._links or self._closed:
+            return
+        if len(self._dialled) >= self._settings.max_dialled:
+            raise MesosActorError(f"one program can be connected to only {len(self._dialled):,} hosts; use fewer")
+        descriptors.make_room(descriptors.PER_LINK)
+        self._open(node)
+
+    def hang_up(self, node: Node) -> None:
+        """End a link from which nothing is awaited. No loss is reported, which could pass for that of the next link."""
+        if node in self._links:
+            self._end_link(self._links[node], _HUNG_UP)
+
     def _open(self, node: Node) -> PeerLink | None:
         """Dial a new link to `node`. If that is impossible, count the drop and return None."""
         if node in ("", self.node):
@@ -382,7 +397,8 @@ class ZmqTransport:
             self.claimed_s = self.claimed_s + pause_s if pause_s < _CLAIMS_APART_S else 0.0
         if reason not in _ORDINARY_ENDS:
             self._state.count("link_ended", node=link.node, reason=reason)
-        self._receiver.report_link_lost(link.node, link.account)
+        if reason != _HUNG_UP:
+            self._receiver.report_link_lost(link.node, link.account)
 
     def _close_dialled(self, link: PeerLink, linger_ms: int) -> None:
         self._dialled.pop(link.node, None)

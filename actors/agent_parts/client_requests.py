@@ -159,8 +159,10 @@ class ClientRequests:
 
     @handles(ReadFile, ListFiles, sender=Sender.ANYBODY)
     def on_read(self, ctx: Context, sender: Address, message: ReadFile | ListFiles) -> None:
-        """Forward the request to the sandbox port, if the sender may read the sandbox."""
-        if not may_read(self._workload, ctx.principal, message.framework_id, message.container_id):
+        """Forward the request to the sandbox port, if the sender may read each sandbox that it names."""
+        shared = message.whole_files if isinstance(message, ReadFile) else ()
+        containers = [message.container_id, *(place.container_id for place in shared)]
+        if not all(may_read(self._workload, ctx.principal, message.framework_id, name) for name in containers):
             self._refuse(ctx, sender, message, "unauthorized", read_refusal_text(ctx.principal))
         elif (name := self._add_pending(ctx, sender, message)) is not None:
             if isinstance(message, ReadFile):

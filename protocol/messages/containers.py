@@ -364,6 +364,20 @@ class ContainerUsage(Message, frozen=True):
 MAX_OTHERS = 64
 
 
+class SandboxPath(Value, frozen=True):
+    """A file in one of a job's sandboxes."""
+
+    container_id: Id[ContainerId]
+    path: Id[str]
+
+
+class WholeFile(Value, frozen=True):
+    """A small file's content, and its mode as in stat(2)."""
+
+    data: Data
+    mode: int
+
+
 class ReadFile(Message, frozen=True):
     """Read part of a file in a container's sandbox. `path` is relative to the sandbox (`stdout`, `stderr`, `out/x`) and
     must not leave it. Answer: FileData."""
@@ -385,6 +399,8 @@ class ReadFile(Message, frozen=True):
     """The reader only compares, so `FileData.digest` may come in place of the data."""
     consumed_bytes: int | None = None
     """From the reader of a stream with `OutputLimit.is_attached`: it will not ask for anything before this offset."""
+    whole_files: Annotated[tuple[SandboxPath, ...], Meta(max_length=MAX_OTHERS)] = ()
+    """For an agent, in place of `path`: small files of several tasks of the job, which share `length_bytes`."""
 
 
 class OutputConsumed(Message, frozen=True):
@@ -454,6 +470,10 @@ class FileData(Message, frozen=True):
     """For `stdout` and `stderr`: the task's output is in that file instead. One file for both counts as `stdout`."""
     warning: Text = ""
     """For `stdout` and `stderr`: what the task's host warns of, such as a missing home directory."""
+    mode: int = 0
+    """The file's mode as in stat(2); 0 if that is not known."""
+    whole_files: Few[WholeFile | None] = ()
+    """Like `others`, for `ReadFile.whole_files`."""
 
 
 STREAMS = ("stdout", "stderr")

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, nullcontext
 
 from ...protocol.ids import Address, Node, OperationId, Principal, node_of
 from ...protocol.known_masters import KnownMasters
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Leader, QueryResult
 from ...protocol.messages.containers import FetchNoted, FileData, FileList, RemovalsFound
-from ...protocol.messages.exec_sessions import ExecResult
+from ...protocol.messages.exec_sessions import AttachContainer, ControlExec, ExecResult, ReadExec, StartExec, WriteExec
 from ...protocol.messages.history import ExportedHistory
 from ...protocol.messages.raft import MemberDescription, RegistryPiece
 from ...protocol.messages.scheduler import OperationResult, Refused
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender
-from ...transport import master_list
+from ...transport import descriptors, master_list
 from ...transport.security import Keys
+from ...transport.settings import TransportSettings
 from ...transport.transport import Deliver, LinkLost, Transport
 from ...transport.zmq import ZmqTransport
 from ..logs import Log
@@ -42,6 +45,11 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     Sender.ASKED,
 )
 """A client accepts only answers to its own requests."""
+SETTINGS = TransportSettings(max_dialled=10_000)
+OF_SESSIONS = (StartExec, AttachContainer, ReadExec, WriteExec, ControlExec)
+"""A session needs its link all the time, as in a wide `srun`. So these requests never wait for another host's."""
+TICK_S = 1.0
+"""A timeout is counted in such steps, so that a blocked loop, as under `logs | less`, is not blamed on the peer."""
 
 
 class LoopedChannel:
@@ -52,11 +60,17 @@ class LoopedChannel:
     def __init__(self, masters: KnownMasters, keys: Keys | None, report: Report) -> None:
         def transport(deliver: Deliver, lost: LinkLost) -> Transport:
             self._transport = ZmqTransport(
-                security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters, report=report
+                security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters, settings=SETTINGS, report=report
             )
             return self._transport
 
         self._answers = _Answers()
+        self._masters = masters
+        self._max_links = descriptors.max_links()
+        self._free_links = asyncio.Semaphore(self._max_links)
+        #: The open requests of each host that has some, and the other hosts with a link, the longest unused first.
+        self._busy: Counter[Node] = Counter()
+        self._idle: dict[Node, None] = {}
         self._list = master_list.ListFollower(masters)
         self._runtime = Runtime(transport=transport, log=Log(level="error"))
         self._runtime.add_port("client", self._answers)
@@ -81,10 +95,36 @@ class LoopedChannel:
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
         if to.endswith(("/master", "/registry")):
             self._list.watch(to)  # now, because a command may end with the answer
+            return await self._answers.ask(to, message, operation_id, timeout_s)
+
+        node = node_of(to)
+        async with nullcontext() if isinstance(message, OF_SESSIONS) else self._room_for_link(node):
+            self._transport.connect(node)
+            return await self._answers.ask(to, message, operation_id, timeout_s)
+
+    @asynccontextmanager
+    async def _room_for_link(self, node: Node) -> AsyncIterator[None]:
+        """Wait until few enough hosts have open requests, and end the longest unused link if there are too many."""
+        if node not in self._busy:
+            await self._free_links.acquire()
+            if node in self._busy:  # by another request that has waited
+                self._free_links.release()
+        self._busy[node] += 1
+        self._idle.pop(node, None)
+
+        if len(self._busy) + len(self._idle) > self._max_links:
+            unused = next(iter(self._idle))
+            del self._idle[unused]
+            if not self._answers.awaits(unused) and unused not in map(node_of, self._masters):
+                self._transport.hang_up(unused)
         try:
-            return await asyncio.wait_for(self._answers.ask(to, message, operation_id), timeout_s)
-        except TimeoutError:
-            return None
+            yield
+        finally:
+            self._busy[node] -= 1
+            if not self._busy[node]:
+                del self._busy[node]
+                self._idle[node] = None
+                self._free_links.release()
 
 
 class _Answers:
@@ -98,13 +138,19 @@ class _Answers:
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
 
-    async def ask(self, to: Address, message: Message, operation_id: OperationId) -> Message | None:
+    def awaits(self, node: Node) -> bool:
+        return any(there == node for there, _ in self._waiting.values())
+
+    async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
         assert self._outlet is not None, "asked before the client was entered"
         future: asyncio.Future[Message | None] = asyncio.get_running_loop().create_future()
         self._waiting[operation_id] = node_of(to), future
         try:
             self._outlet.send(to, message)
-            return await future
+            while timeout_s > 0 and not future.done():
+                await asyncio.wait([future], timeout=min(timeout_s, TICK_S))
+                timeout_s -= TICK_S
+            return future.result() if future.done() else None
         finally:
             self._waiting.pop(operation_id, None)
 

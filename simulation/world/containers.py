@@ -57,6 +57,7 @@ from ...protocol.messages.health import LAUNCHER
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import BasePort, Outlet
 from ...protocol.retention import Action, decide_what_goes, wanted_room
+from ...protocol.shared_reads import read_whole_files
 from ...protocol.validation.network import published_error
 from ...runtime.removal_text import removal_error
 from .commands import Run, run_of
@@ -623,6 +624,8 @@ class FakeSandbox(BasePort):
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
 
     def _read(self, message: ReadFile) -> FileData:
+        if message.whole_files:
+            return read_whole_files(message, self._read)
         if removal := self._survivors.removals.get(message.container_id):
             return FileData(
                 message.operation_id, message.offset_bytes, 0, error=removal_error(removal), problem="removed"
@@ -639,7 +642,9 @@ class FakeSandbox(BasePort):
         if message.path == "stdout":
             begin = max(begin, self._survivors.kept_from.get((message.framework_id, message.container_id), 0))
         piece = content[begin : begin + min(max(0, message.length_bytes), MAX_READ_BYTES)]
-        return FileData(message.operation_id, begin, len(content), piece, boot_id=self._survivors.boot_id)
+        return FileData(
+            message.operation_id, begin, len(content), piece, boot_id=self._survivors.boot_id, mode=0o100644
+        )
 
     def _list(self, message: ListFiles) -> FileList:
         """A simulated sandbox has no subdirectories, and fits in one page."""

@@ -56,6 +56,7 @@ from mesos_actor.protocol.messages.containers import (
     RecoveredContainer,
     ReportCondition,
     RoomMade,
+    SandboxPath,
     UpdateContainer,
     Usage,
     WriteFile,
@@ -1128,6 +1129,9 @@ def test_an_executor_reads_its_own_sandbox_only(bench: Bench) -> None:
 
     assert [type(m) for m in bench.tell(EXECUTOR, question, "executor:other")] == [Refused]
     assert [type(m) for m in bench.tell(EXECUTOR, question, "executor:c")] == [ReadFile]
+
+    shared = ReadFile(ContainerId("c"), F, "", 0, 1, whole_files=(SandboxPath(ContainerId("other"), "stdout"),))
+    assert [type(m) for m in bench.tell(EXECUTOR, shared, "executor:c")] == [Refused]
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import stat
 import sys
 import threading
 import time
@@ -187,7 +188,8 @@ def test_piece_of_a_file(files: Files, offset: int, length: int, begin: int, dat
     files.make(A)
 
     answer = replace(files.read("stdout", offset, length), version="")
-    assert answer == FileData(OperationId("r"), begin, 10, data, boot_id=boot_id())
+    assert answer == FileData(OperationId("r"), begin, 10, data, boot_id=boot_id(), mode=answer.mode)
+    assert stat.S_ISREG(answer.mode)
 
 
 def test_a_sandbox_that_was_removed_is_told_apart_from_a_file_that_never_was(files: Files) -> None:

@@ -19,7 +19,9 @@ from ....protocol.keys import secret_digest
 from ....protocol.messages.access import RevokeKeys, SetHttpSecret
 from ....runtime.connection import new_id
 from ....runtime.credentials import credentials, given_key_dir
+from ....runtime.fan_out import fan_out
 from ....transport import key_files
+from ....transport.descriptors import max_links
 from ....transport.key_ring import Handshake, KeyRing
 from ....transport.routing.routes import Routes, relay_pass
 from ....transport.security import AGENT_SUFFIX, Keys, user_key_dir
@@ -138,7 +140,6 @@ async def _without_new_key(
     usable = replace(keys, previous_agents_public=None)
     silent = set[Node]()
     loop = asyncio.get_running_loop()
-    room = asyncio.Semaphore(PROBES_AT_ONCE)
     ring = KeyRing(usable, print)
 
     numbers = itertools.count()
@@ -163,18 +164,17 @@ async def _without_new_key(
             dialled.close(0)
 
     async def refuses(node: Node) -> bool:
-        async with room:
-            for way in ring.handshakes(node, may_be_agent=True):
-                event = await outcome(node, way._replace(public=keys.public, secret=keys.secret))
-                if event is None:
-                    silent.add(node)
-                    print(f"{node} does not answer; it needs the new files before it starts again")
-                if event in (None, zmq.EVENT_HANDSHAKE_SUCCEEDED):
-                    return False
-            return True
+        for way in ring.handshakes(node, may_be_agent=True):
+            event = await outcome(node, way._replace(public=keys.public, secret=keys.secret))
+            if event is None:
+                silent.add(node)
+                print(f"{node} does not answer; it needs the new files before it starts again")
+            if event in (None, zmq.EVENT_HANDSHAKE_SUCCEEDED):
+                return False
+        return True
 
     with zmq.Context() as context:
-        found = await asyncio.gather(*(refuses(node) for node in nodes))
+        found = await fan_out(nodes, refuses, min(PROBES_AT_ONCE, max_links()))
     return [node for node, is_old in zip(nodes, found, strict=True) if is_old], silent
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from typing import Annotated
 
@@ -16,13 +15,12 @@ from ....protocol.messages.reload import ReloadSettings
 from ....protocol.messages.scheduler import OperationResult
 from ....runtime.client import Client
 from ....runtime.connection import Connection, new_id
+from ....runtime.fan_out import fan_out
 from ....runtime.progress import activity
 from ....runtime.registry_client import describe
 from ..options import CLUSTER, AsJson
 from ..output import Column, Row, fail, note, print_rows
 
-AT_ONCE = 256
-"""Limit on the processes that are asked at the same time."""
 COLUMNS = (
     Column("PROCESS", "process"),
     Column("RESULT", "result"),
@@ -77,12 +75,17 @@ async def _processes(client: Client, hosts: list[str]) -> dict[str, str]:
 
 
 async def _reload_all(client: Client, hosts: list[str]) -> list[list[Row]]:
-    turn = asyncio.Semaphore(AT_ONCE)
+    processes = await _processes(client, hosts)
+    done = 0
 
     async def reload_node(node: str, name: str) -> list[Row]:
+        nonlocal done
         request = ReloadSettings(new_id())
-        async with turn:
-            answer = await client.ask(address(Node(node), "settings"), request, request.operation_id, client.timeout_s)
+        answer = await client.ask(address(Node(node), "settings"), request, request.operation_id, client.timeout_s)
+        done += 1
+        shown.text = f"{done} of {len(processes)} processes have answered"
+        shown.fraction = done / len(processes)
+
         if isinstance(answer, OperationResult) and answer.ok:
             return [{"process": name, **change} for change in json.loads(answer.data)]
         if answer is None:
@@ -90,9 +93,4 @@ async def _reload_all(client: Client, hosts: list[str]) -> list[list[Row]]:
         return [{"process": name, "result": "refused", "text": getattr(answer, "text", "")}]
 
     with activity("reloading") as shown:
-        asked = [asyncio.ensure_future(reload_node(*process)) for process in (await _processes(client, hosts)).items()]
-        for done, answer in enumerate(asyncio.as_completed(asked)):
-            shown.text = f"{done} of {len(asked)} processes have answered"
-            shown.fraction = done / len(asked)
-            await answer
-    return [task.result() for task in asked]
+        return await fan_out(processes.items(), lambda process: reload_node(*process))

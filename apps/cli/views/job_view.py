@@ -202,13 +202,12 @@ async def _add_last_crash(client: Client, description: Description) -> None:
 
 
 async def _add_present_use(client: Client, tasks: Sequence[TaskRow]) -> None:
-    import asyncio
-
+    from ....runtime.fan_out import fan_out
     from .top_view import read_usage
 
     hosts = {task["agent_id"] for task in tasks}
     agents = [agent for agent in await client.query("agents") if agent["agent_id"] in hosts]
-    answers = await asyncio.gather(*(read_usage(client, agent) for agent in agents))
+    answers = await fan_out(agents, lambda agent: read_usage(client, agent))
     usage = {row["container_id"]: row for rows in answers for row in rows or ()}
     for task in tasks:
         measured = usage.get(task["container_id"], {})

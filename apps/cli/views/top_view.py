@@ -14,6 +14,7 @@ from ....protocol.errors import Unavailable
 from ....protocol.ids import id_number
 from ....runtime import agent_client
 from ....runtime.client import Client
+from ....runtime.fan_out import fan_out
 from ....runtime.loop_signals import loop_signals
 from ....runtime.progress import activity
 from ...terminal import screen
@@ -110,7 +111,7 @@ async def take_sample(client: Client, before: Sequence[JsonObject] = ()) -> Samp
     """Query all agents. Raises Unavailable if no master answers."""
     agents = [row for row in await client.query("agents") if row["state"] != "gone"]
     with activity(f"asking {len(agents)} agents"):
-        answers = await asyncio.gather(*(read_usage(client, agent) for agent in agents))
+        answers = await fan_out(agents, lambda agent: read_usage(client, agent))
     silent = sorted(agent["hostname"] for agent, rows in zip(agents, answers, strict=True) if rows is None)
     names = ", ".join(silent[:MAX_SILENT]) + (", …" if len(silent) > MAX_SILENT else "")
     notice = f"without what runs on agents that do not answer: {names}" if silent else ""

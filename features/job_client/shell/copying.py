@@ -28,8 +28,10 @@ from ....protocol.messages.containers import MAX_OTHERS, STEP_LOG, STREAMS, Dire
 from ....protocol.resources.text import size_text
 from ....protocol.validation.output_limit import gap_line
 from ....runtime.agent_client import SandboxClient
+from ....runtime.fan_out import OUT_OF_TURN_BYTES, await_turn
 from ....runtime.progress import Activity, activity, tell
-from .partial_copies import Journal, PartialFile, check_replaceable, is_unfinished_copy, tree_name
+from ....runtime.read_ahead import find_read_ahead
+from .partial_copies import Journal, PartialFile, check_replaceable, is_unfinished_copy, tree_name, write_whole
 
 LOGS = (*STREAMS, STEP_LOG)
 """These files may have gaps, after a rotation or among saved results, so a listing does not tell their size."""
@@ -59,8 +61,11 @@ async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exa
         is_parent = destination.endswith("/") or (target.is_dir() and not is_unfinished_copy(target, source))
         if is_parent and not is_exact:
             target /= Path(source).name
-        with activity(f"copying {source}") as shown:
-            await _Copy(sandbox, Progress(shown, source)).run(source, target)
+        if (whole := find_read_ahead(sandbox.container_id, source)) is not None:
+            write_whole(target, whole)
+        else:
+            with activity(f"copying {source}") as shown:
+                await _Copy(sandbox, Progress(shown, source)).run(source, target)
     except OSError as error:
         advice = "; make room, and repeat the command to go on" if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
         raise MesosActorError(f"cannot write to {str(target)!r}: {error.strerror}{advice}") from None
@@ -137,6 +142,7 @@ class Progress:
             if left_bytes > 0:
                 text += f", {rounded_up(left_bytes / bytes_per_s)} left"
         self._shown.fraction = self._done_bytes / self._total_bytes if left_bytes > 0 else None
+        self._shown.moved_s = now_s
         self._shown.text = f"{text}: {self._name}"
 
 
@@ -265,6 +271,8 @@ class _Copy:
         """Leaves in `_files` those that have changed in every round."""
         for number in range(MAX_ROUNDS):
             self._round = number
+            if sum(file.entry.size_bytes for file in self._files.values()) > OUT_OF_TURN_BYTES:
+                await await_turn()
             files = self._plan_round()
             requests = self._requests([file for file in files if not file.is_log], may_share=number == 0)
             async with aclosing(self._sandbox.ask_each(requests, FileData)) as answers:

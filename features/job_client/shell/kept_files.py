@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
@@ -13,6 +12,7 @@ from ....protocol.messages.bounds import MAX_FEW
 from ....protocol.messages.containers import FindRemovals, Removal, RemovalsFound, ResultsFetched
 from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client, new_id
+from ....runtime.fan_out import fan_out
 from ....runtime.progress import tell
 from ....runtime.removal_text import removal_cause
 from ...jobs.batch.attempts import may_have_written
@@ -46,7 +46,7 @@ async def _ask_hosts(
                 return
             answers.update(dict.fromkeys(containers, answer))
 
-    await asyncio.gather(*map(ask, by_host.keys() & addresses.keys()))
+    await fan_out(by_host.keys() & addresses.keys(), ask)
     return answers
 
 

@@ -15,7 +15,9 @@ from ....protocol.resources.text import printable_text
 from ....protocol.task_state import TERMINAL, TaskState
 from ....runtime.agent_client import SandboxClient, not_started_text
 from ....runtime.client import Client
+from ....runtime.fan_out import await_turn
 from ....runtime.progress import tell
+from ....runtime.read_ahead import fan_out_reads
 from ...jobs.report.sums import is_failure
 from ...jobs.shell.names import find_job
 from ...jobs.shell.tasks import JobTarget, chosen_tasks, latest_attempts, newest_tasks, tasks_of
@@ -91,7 +93,7 @@ class LogReader:
         return [task for task in started if is_failure(task["state"], task["reason"], task["message"])]
 
     async def read_once(self, tail: int | None) -> None:
-        """Read what there is, task after task. Raises NotFound if no task has started."""
+        """Read what there is, and pass it on task after task. Raises NotFound if no task has started."""
         tasks = await (tasks_of if self._only_failed else newest_tasks)(self._client, self._target)
         if not tasks:
             await chosen_tasks(self._client, self._target)
@@ -102,9 +104,10 @@ class LogReader:
         tasks = self._wanted(tasks if self._only_failed else latest)
         tasks = list({_sandbox_of(task): task for task in tasks}.values())
         self._has_prefixes = len(tasks) > 1 or (self._only_failed and not self._target.part)
-        for task in tasks:
-            for path in self._paths:
-                await self._read(task, path, tail, follow=False)
+        files = [_UnreadFile(task, path, tail) for task in tasks for path in self._paths]
+        await fan_out_reads(
+            self._client, files, lambda file: (file.task, [file.path]), lambda file: self._read(*file, follow=False)
+        )
 
     async def follow(self, tail: int | None) -> None:
         """Read what there is, and then all that the target's tasks write, also those that start later."""
@@ -188,12 +191,14 @@ class LogReader:
                     piece = b"".join(prefix + line + b"\n" for line in lines)
                 self._write(path, piece)
         except MesosActorError as error:
+            await await_turn()
             if not prefix and not follow:
                 raise
+            if follow or task["agent_id"] not in self._silent:
+                tell(str(error))
             if isinstance(error, Unavailable):
                 self._silent.add(task["agent_id"])
             self._postpone(_UnreadFile(task, path, tail))
-            tell(str(error))
         if rest:
             self._write(path, prefix + rest + b"\n")
 
@@ -224,6 +229,7 @@ class LogReader:
 
         try:
             async for piece in sandbox.pieces(path, offset_bytes, follow, on_dropped, on_truncated):
+                await await_turn()
                 if not follow and self._is_printed_for_another(sandbox, path):
                     return
                 offset_bytes += len(piece)

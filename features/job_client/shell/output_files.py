@@ -19,10 +19,12 @@ import contextlib
 import filecmp
 import os
 import shutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from itertools import pairwise
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, NamedTuple, cast
+from unicodedata import normalize
 
 import msgspec
 
@@ -36,7 +38,9 @@ from ....protocol.task_state import TERMINAL, TaskState
 from ....runtime.agent_client import ResultLost, SandboxClient
 from ....runtime.client import Client, new_id
 from ....runtime.direct_output import is_output_of
+from ....runtime.fan_out import TASKS_AT_ONCE, await_turn
 from ....runtime.progress import tell
+from ....runtime.read_ahead import fan_out_reads
 from ...jobs.batch.attempts import may_have_written
 from ...jobs.batch.order import PART_FINISHED
 from ...jobs.batch.output_names import (
@@ -128,6 +132,10 @@ class AttemptOutput(NamedTuple):
         """Tells this part from those of all other tasks."""
         return f"{self.task['framework_id']} {self.receipt}"
 
+    def sources(self) -> tuple[LocatedTask, Sequence[str]]:
+        """Return the task, and the paths in its sandbox."""
+        return self.task, self.streams or (self.source,)
+
 
 def declared_parts(
     task: LocatedTask, fetched: list[tuple[str, str]], values: Mapping[str, str]
@@ -146,15 +154,34 @@ async def fetch_declared(client: Client, parts: list[AttemptOutput]) -> bool:
     addresses = {row["agent_id"]: row["address"] for row in await client.query("agents") if row["state"] != "gone"}
     for part in parts:
         part.task["agent_address"] = addresses.get(part.task["agent_id"], Address(""))
+
+    async def fetch_part(part: AttemptOutput) -> None:
+        nonlocal is_whole
         try:
             await _fetch_file(client, part, Path(part.directory, part.name), Path(part.directory), silent)
         except MesosActorError as error:
+            await await_turn()
             tell(f"{part.name} is missing: {error}")
             is_whole = False
 
+    at_once = 1 if _may_overlap([Path(part.directory, part.name) for part in parts]) else TASKS_AT_ONCE
+    await fan_out_reads(client, parts, AttemptOutput.sources, fetch_part, at_once)
     if is_whole:
         await report_fetched(client, (part.task for part in parts))
     return is_whole
+
+
+def _may_overlap(targets: Collection[Path]) -> bool:
+    """Whether two targets may be the same, or one within another, so that the order of their copies matters. A Mac
+    tells neither cases nor forms of Unicode apart."""
+    try:
+        folders = {folder: os.path.realpath(folder) for folder in {target.parent for target in targets}}
+    except ValueError:  # a NUL character, which the copy reports
+        return True
+    names = sorted(
+        normalize("NFD", f"{folders[target.parent].rstrip('/')}/{target.name}/").casefold() for target in targets
+    )
+    return any(later.startswith(earlier) for earlier, later in pairwise(names))
 
 
 def _make_plan(spec: BatchSpec) -> OutputPlan:
@@ -420,26 +447,36 @@ class _Fetcher:
         """Returns False, after a notice, if the attempt has ended and files are missing."""
         files = self._files
         self._check_forgotten()
-        for path, parts in files.by_path(files.parts).items():
-            if self._needs_nothing(parts[-1]):
-                continue
-            try:
-                files.check_unchanged(parts[-1])
-                if files.output_dir is None:
-                    await self._fetch_in_place(path, parts)
-                else:
-                    await self._fetch_copy(path, parts[-1], files.output_dir)
-            except MesosActorError as error:
-                self._add_problem(parts[-1], error)
+        targets = files.by_path(files.parts)
+        at_once = 1 if _may_overlap(targets) else TASKS_AT_ONCE
+        due = [parts for parts in targets.values() if not self._needs_nothing(parts[-1])]
+        if due and at_once == 1:  # one copy may change what another has delivered
+            due = list(targets.values())
+        await fan_out_reads(self._client, due, lambda parts: parts[-1].sources(), self._fetch_target, at_once)
 
         if self._replaced:
-            tell(f"the output of job {self._number} has replaced {_first_of(self._replaced)}")
+            tell(f"the output of job {self._number} has replaced {_first_of(sorted(self._replaced))}")
         if not self._has_ended:
             return True
         self._tell_of_missing()
         if not self._problems and files.output_dir is None:
             await self._remove_markers()
         return not (self._problems or self._undelivered)
+
+    async def _fetch_target(self, parts: list[AttemptOutput]) -> None:
+        files = self._files
+        last = parts[-1]
+        if self._needs_nothing(last):
+            return
+        try:
+            files.check_unchanged(last)
+            if files.output_dir is None:
+                await self._fetch_in_place(files.path_of(last), parts)
+            else:
+                await self._fetch_copy(files.path_of(last), last, files.output_dir)
+        except MesosActorError as error:
+            await await_turn()
+            self._add_problem(last, error)
 
     def _needs_nothing(self, part: AttemptOutput) -> bool:
         """While the batch runs, this is asked again and again, so what was delivered is examined only at the end."""

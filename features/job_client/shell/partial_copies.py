@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ....protocol.errors import MesosActorError
-from ....protocol.messages.containers import FileData, ReadFile
+from ....protocol.messages.containers import FileData, ReadFile, WholeFile
 
 PREFIX = ".mesos-actor-"
 _FLAGS = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
@@ -175,6 +175,18 @@ def _finished_state(origin: str, about: os.stat_result) -> str:
 
 def _partial_path(target: Path, key: str) -> Path:
     return target.with_name(f"{PREFIX}{key}.part")
+
+
+def write_whole(target: Path, file: WholeFile) -> None:
+    """Replace `target` with a file that has arrived in one piece. Raises MesosActorError, OSError."""
+    check_replaceable(target)
+    partial = PartialFile(Journal(), target, file.mode, "")
+    try:
+        partial.write(file.data)
+        partial.finish()
+    except BaseException:
+        partial.discard()
+        raise
 
 
 class PartialFile:

@@ -9,7 +9,9 @@ from ....protocol.errors import MesosActorError, Unavailable
 from ....protocol.ids import id_error
 from ....runtime.agent_client import SandboxClient, check_path
 from ....runtime.client import Client
+from ....runtime.fan_out import await_turn
 from ....runtime.progress import tell
+from ....runtime.read_ahead import fan_out_reads
 from ...jobs.shell.results import MAX_NAMED, find_result_tasks
 from ...jobs.shell.tasks import JobTarget
 from .copying import copy_out
@@ -25,23 +27,27 @@ async def copy_from_job(
     """
     check_path(path, "path")
     tasks, is_single, gap = await find_result_tasks(client, target)
-    copies = {}
-    unanswered = []
-    for instance, task in tasks.items():
-        sandbox = SandboxClient(client, task)
+    copies: dict[str, Path] = {}
+    unanswered: list[str] = []
+
+    async def copy(instance: str) -> None:
+        task = tasks[instance]
         if is_single and is_single_direct:
-            copies[instance] = await copy_out(sandbox, path, destination)
-            continue
+            copies[instance] = await copy_out(SandboxClient(client, task), path, destination)
+            return
         try:
-            copies[instance] = await _copy_instance(sandbox, path, destination, instance)
+            copies[instance] = await _copy_instance(SandboxClient(client, task), path, destination, instance)
         except OSError as error:
             raise MesosActorError(f"cannot write to {destination!r}: {error.strerror}") from None
         except Unavailable as error:
+            await await_turn()
             unanswered.append(instance)
             tell(f"{path} of {task['task_id']} on {task['hostname']}: {error}")
         except MesosActorError as error:
+            await await_turn()
             tell(str(error))
 
+    await fan_out_reads(client, list(tasks), lambda instance: (tasks[instance], [path]), copy)
     if unanswered:
         tell(
             f"there was no answer about {named(unanswered, MAX_NAMED)}; find the cause with `mesos-actor status`, "
@@ -55,7 +61,7 @@ async def copy_from_job(
         )
     if gap:
         raise MesosActorError(f"the copy in {destination!r} is not known to be whole: {gap}")
-    return copies
+    return {instance: copies[instance] for instance in tasks}
 
 
 async def _copy_instance(sandbox: SandboxClient, path: str, destination: str, instance: str) -> Path:
@@ -68,7 +74,7 @@ async def _copy_instance(sandbox: SandboxClient, path: str, destination: str, in
     folder.mkdir(parents=True, exist_ok=True)
     try:
         return await copy_out(sandbox, path, f"{folder}/")
-    except MesosActorError:
+    except BaseException:
         if is_new and not any(folder.iterdir()):  # in a listing, an empty folder would pass for a result
             folder.rmdir()
         raise

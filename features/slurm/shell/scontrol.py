@@ -134,10 +134,10 @@ async def _read_load(client: Client, host: Host) -> HostMeasured | None:
 
 
 async def _read_nodes(client: Client, text: str) -> list[Record]:
-    import asyncio
+    from ....runtime.fan_out import fan_out
 
     hosts = _select_records({host.name: host for host in await cluster.read_hosts(client)}, text)
-    loads = await asyncio.gather(*(_read_load(client, host) for host in hosts[:MAX_ASKED_HOSTS]))
+    loads = await fan_out(hosts[:MAX_ASKED_HOSTS], lambda host: _read_load(client, host))
     return list(map(_node_record, hosts, chain(loads, repeat(None))))
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from collections.abc import Sequence
 from itertools import groupby
@@ -13,6 +12,7 @@ import msgspec
 from ....protocol.errors import InvalidInput, MesosActorError
 from ....runtime.agent_client import agent_of, read_usage
 from ....runtime.client import Client
+from ....runtime.fan_out import fan_out
 from ..known_options.queries import SSTAT
 from ..options import Options
 from . import cluster, formats, sacct
@@ -74,7 +74,7 @@ async def _measure(client: Client, step: JobStep) -> list[Sample]:
     if step.step_id == BATCH:
         return await _measure_script(client, tasks[0])
 
-    by_node = await asyncio.gather(*(_measure_node(client, task, step) for task in tasks))
+    by_node = await fan_out(tasks, lambda task: _measure_node(client, task, step))
     return [sample for samples in by_node for sample in samples]
 
 

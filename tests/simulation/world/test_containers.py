@@ -94,7 +94,7 @@ def test_files_can_be_read_until_they_are_collected(fake: FakeBench, make_launch
 
     read = ReadFile(A, FrameworkId("c1-0001"), "stdout", -6, 100, OperationId("r"))
     ask(read)
-    assert fake.expect(FileData) == FileData(OperationId("r"), 5, 11, b"words\n")
+    assert fake.expect(FileData) == FileData(OperationId("r"), 5, 11, b"words\n", mode=0o100644)
     fake.advance(60_000_000)
     ask(CollectGarbage(30_000))
     assert fake.expect(GarbageCollected) == GarbageCollected((A,))

@@ -170,17 +170,11 @@ class _LogReader:
 async def _read_logs(
     client: Client, located: list[tuple[ListingEntry, TaskAttempt]]
 ) -> tuple[dict[str, list[JobStep]], set[str]]:
-    import asyncio  # a listing without started jobs needs no loop
+    from .....runtime.fan_out import fan_out  # a listing without started jobs needs no loop
 
     reader = _LogReader(client, await client.query("agents"))
-    steps = {}
-
-    async def read_some() -> None:
-        while located:
-            entry, run = located.pop()
-            steps[entry.id] = await reader.read_steps(entry, run)
-
-    await asyncio.gather(*(read_some() for _ in range(READS_AT_ONCE)))
+    found = await fan_out(located, lambda pair: reader.read_steps(*pair), READS_AT_ONCE)
+    steps = {entry.id: of_entry for (entry, _), of_entry in zip(located, found, strict=True)}
     return steps, reader.silent_hosts
 
 

@@ -12,9 +12,7 @@ from functools import cache, partial
 from typing import Annotated, Any
 
 import typer
-from typer._click.shell_completion import CompletionItem
 from typer.core import TyperCommand, TyperGroup
-from typer.exceptions import TyperException
 
 from ...runtime.progress import notices_to
 from ..resident.front import OFF_VARIABLE
@@ -29,6 +27,8 @@ CLIENT_VARIABLES = {
     *("MESOS_ACTOR_TEST_MASTERS", OFF_VARIABLE),
 }
 """The variables that options.py, `credentials` and the resident's front read."""
+_TYPER_ERROR: Any = next(base for base in typer.BadParameter.__mro__ if Exception in base.__bases__)
+"""The base class of Typer's errors. Its name and its module differ between releases of Typer."""
 
 
 class _LazyCommands(Mapping[str, Any]):
@@ -58,11 +58,12 @@ class _Program(TyperGroup):
 
         write_overview(ctx, formatter)
 
-    def shell_complete(self, ctx: Any, incomplete: str) -> list[CompletionItem]:
+    def shell_complete(self, ctx: Any, incomplete: str) -> list[Any]:
+        from .completion import complete_command
+
         if incomplete.startswith("-"):
             return super().shell_complete(ctx, incomplete)
-        names = (name for name in COMMANDS if name.startswith(incomplete))
-        return [CompletionItem(name, help=COMMANDS[name].summary) for name in names]
+        return complete_command(incomplete)
 
 
 class _Subcommands(TyperGroup):
@@ -164,7 +165,7 @@ def _invoke(words: list[str]) -> None:
     except typer.Exit as ended:
         if ended.exit_code:
             sys.exit(ended.exit_code)
-    except TyperException as error:
+    except _TYPER_ERROR as error:
         from .guidance.guesses import answer_guess
 
         # The message names the option; the usual usage block would distract from it.

@@ -12,14 +12,19 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Annotated, Any, Generic, NamedTuple
 
 from typer import Argument, BadParameter
-from typer._click.shell_completion import CompletionItem
 from typer.completion import completion_init, get_completion_script  # type: ignore[attr-defined]
 from typer.core import TyperGroup
 
 from ...protocol.errors import MesosActorError
 from ...runtime.connection import Connection
 from ..terminal.table import RowT
+from .commands import COMMANDS
 from .options import COMPLETE_VARIABLE
+
+if TYPE_CHECKING or BadParameter.__module__.startswith("typer."):
+    from typer._click.shell_completion import CompletionItem
+else:  # older releases of Typer have no copy of Click
+    from click.shell_completion import CompletionItem
 
 if TYPE_CHECKING:
     from ...protocol.rows.cluster import RoleRow
@@ -87,6 +92,11 @@ def complete_line(program: TyperGroup) -> None:
         add_completion(program.commands[name], name)
     completion_init()
     program.main([], prog_name="mesos-actor", complete_var=COMPLETE_VARIABLE)
+
+
+def complete_command(begun: str) -> list[CompletionItem]:
+    """Return the commands whose names start with `begun`."""
+    return [CompletionItem(name, help=entry.summary) for name, entry in COMMANDS.items() if name.startswith(begun)]
 
 
 def typed_command() -> str:

@@ -5,13 +5,15 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import typer
-from typer._click import HelpFormatter
 
 from ..commands import COMMANDS, DAILY, SECTIONS
 from .about import LISTS_ALL
+
+if TYPE_CHECKING:
+    from typer._click import HelpFormatter
 
 TASK_OPTION_GROUPS = {
     "Common options": "name cpus mem gpus time-limit workdir uri package image env shell interactive terminal dry-run",

@@ -88,7 +88,14 @@ def _field(field: Any) -> Field:
     if default is not None and target is not None:
         default = target.values_by_number[default].name
     kind = _TYPES[value.type] if target is None else target.full_name
-    return Field(field.name, field.number, kind, field.is_required, field.is_repeated and not is_map, is_map, default)
+
+    if hasattr(field, "is_required"):
+        is_required = field.is_required
+        is_repeated = field.is_repeated
+    else:  # older releases of protobuf have only the label, and the newest lack it
+        is_required = field.label == field.LABEL_REQUIRED
+        is_repeated = field.label == field.LABEL_REPEATED
+    return Field(field.name, field.number, kind, is_required, is_repeated and not is_map, is_map, default)
 
 
 # -- Structs -----------------------------------------------------------------------------------------------------------

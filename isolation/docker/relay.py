@@ -14,7 +14,6 @@ import os
 import signal
 import stat
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack, suppress
@@ -24,6 +23,7 @@ from typing import BinaryIO
 
 import msgspec
 
+from ...runtime.own_python import own_python
 from ..inside import closed_after
 from ..launcher.output_note import add_warning
 from ..output.files import STREAMS, open_sandbox
@@ -95,14 +95,15 @@ class Relay:
 
             descriptors = [report, output.fileno(), events.fileno(), *(file.fileno() for file in files)]
             arguments = [str(self._kill_marker), _stop_signal_number(state), *map(str, descriptors)]
+            command, env = own_python(relay_process.__file__, *arguments)
             self._process = subprocess.Popen(
-                [sys.executable, "-I", "-S", relay_process.__file__, *arguments],
+                command,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 pass_fds=descriptors,
                 cwd="/",
-                env={},
+                env=env,
                 start_new_session=True,
             )
 

@@ -23,11 +23,8 @@ import sys
 import termios
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
-from pathlib import Path
+from collections.abc import Callable
 from typing import TypeVar
-
-import mesos_actor
 
 from ...protocol.errors import InvalidInput, MesosActorError
 from ...protocol.ids import OperationId
@@ -40,6 +37,7 @@ from ...protocol.messages.exec_sessions import (
     Window,
     WriteExec,
 )
+from ...runtime.own_python import Invocation, own_python, with_packages
 from ..cgroups.out_of_memory import SessionWatch
 from ..launcher.process_tree import kill_descendants
 from ..pipeline.command import CommandError
@@ -282,10 +280,7 @@ class Streams(ABC):
             self._close(self._input)
 
 
-PROGRAM = (
-    "import sys; sys.path.append(sys.argv[1]); from mesos_actor.isolation.exec_sessions.{} import main; "
-    "main(*map(int, sys.argv[2:]))"
-)
+PROGRAM = "from mesos_actor.isolation.exec_sessions.{} import main; main(*map(int, sys.argv[1:]))"
 MAX_PACKET_BYTES = 16 << 10
 MAX_THREADS = 1_408
 """Limit on the threads of sessions. A thread outlasts its session while the user database does not answer."""
@@ -304,32 +299,32 @@ def _start_supervisor(
 ) -> subprocess.Popen[bytes]:
     if targets.engine_name(spawn.launch):
         # The engine's client needs the installed packages, and variables such as DOCKER_HOST.
-        program = ("-P", "-c", PROGRAM.format("engine_supervisor"))
-        return _popen(program, os.environ, targets.engine_plan(spawn), streams, control)
+        argv = [sys.executable, "-X", "utf8", "-P", "-c", with_packages(PROGRAM.format("engine_supervisor"))]
+        return _popen(Invocation(argv, dict(os.environ)), targets.engine_plan(spawn), streams, control)
     with targets.open(spawn.launch, spawn.pid) as target:
         plan = targets.plan(spawn, target)
         if spawn.is_of_a_person and target.cgroup:
             watch.enter(target.cgroup, spawn.launch.command)
         env = {SUPERVISED: spawn.launch.container_id}
-        return _popen(("-I", "-S", "-c", PROGRAM.format("supervisor")), env, plan, streams, target.pidfd, control)
+        python = own_python("-c", with_packages(PROGRAM.format("supervisor")), env=env)
+        return _popen(python, plan, streams, target.pidfd, control)
 
 
 def _popen(
-    program: tuple[str, ...], env: Mapping[str, str], plan: object, streams: tuple[int, int, int], *descriptors: int
+    python: Invocation, plan: object, streams: tuple[int, int, int], *descriptors: int
 ) -> subprocess.Popen[bytes]:
     with os.fdopen(memfd_create("plan")) as file:
         os.pwrite(file.fileno(), json.dumps(plan, default=bytes.hex).encode(), 0)
         passed = (file.fileno(), *descriptors)
         stdin, stdout, stderr = streams
-        package_dir = str(Path(mesos_actor.__file__).parents[1])
         return subprocess.Popen(
-            [sys.executable, "-X", "utf8", *program, package_dir, *map(str, passed)],
+            [*python.argv, *map(str, passed)],
             stdin=stdin,
             stdout=stdout,
             stderr=stderr,
             pass_fds=passed,
             cwd="/",
-            env=env,
+            env=python.env,
             start_new_session=True,
         )
 

@@ -26,6 +26,7 @@ from pathlib import Path
 from ...protocol import environment
 from ...protocol.errors import MesosActorError, Unavailable
 from ...protocol.messages.containers import LaunchContainer
+from ...runtime.own_python import own_python
 from ..confinement.syscalls import CLONE_NEWNET, setns
 from .target import Ids, Targets
 
@@ -204,8 +205,8 @@ def _create_inside(namespace: int, family: int) -> socket.socket:
 
 def _ask_helper(namespace: int, family: int) -> Generator[bool, None, list[int]]:
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-    argv = [sys.executable, "-I", "-S", str(HELPER), str(int(family)), str(BATCH_SOCKETS)]
-    with ours, theirs, subprocess.Popen(argv, stdin=namespace, stdout=theirs.fileno(), env={}) as helper:
+    argv, env = own_python(str(HELPER), str(int(family)), str(BATCH_SOCKETS))
+    with ours, theirs, subprocess.Popen(argv, stdin=namespace, stdout=theirs.fileno(), env=env) as helper:
         theirs.close()
         try:
             while helper.poll() is None:

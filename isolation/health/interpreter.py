@@ -11,6 +11,7 @@ import msgspec
 
 from ...protocol.messages.containers import ReportCondition
 from ...protocol.messages.health import PYTHON
+from ...runtime.own_python import own_python
 
 TIMEOUT_S = 60
 _PROGRAM = "import os, sys; os.stat(sys.argv[1]); sys.path += sys.argv[2:]; import ctypes, msgspec, socket"
@@ -40,9 +41,10 @@ class InterpreterCheck:
         return [_version_of(path) for path in self._paths]
 
     def _try_helper(self) -> str:
-        command = [self._python, "-I", "-S", "-c", _PROGRAM, __file__, *filter(None, sys.path)]
+        command, env = own_python("-c", _PROGRAM, __file__, *filter(None, sys.path))
+        command[0] = self._python
         try:
-            ended = subprocess.run(command, input=b"", capture_output=True, timeout=TIMEOUT_S, check=False)
+            ended = subprocess.run(command, env=env, input=b"", capture_output=True, timeout=TIMEOUT_S, check=False)
         except OSError as error:
             return str(error.strerror)
         except subprocess.TimeoutExpired:

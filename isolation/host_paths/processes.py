@@ -12,16 +12,13 @@ import json
 import math
 import socket
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Generator
 from contextvars import ContextVar
-from pathlib import Path
 from typing import Any
 
-import mesos_actor
-
+from ...runtime.own_python import own_python, with_packages
 from .rights import Reader
 
 IDLE_S = 2.0
@@ -50,14 +47,13 @@ class Helper:
         self.is_usable = True
         self.idle_since_s = 0.0
 
-        packages = str(Path(mesos_actor.__file__).parents[1])
-        program = f"import sys; sys.path.append({packages!r}); from {__package__}.helper_main import main; main()"
-        command = [sys.executable, "-I", "-S", "-X", "utf8", "-c", program, json.dumps(self.ids)]
+        program = with_packages(f"from {__package__}.helper_main import main; main()")
+        command, env = own_python("-c", program, json.dumps(self.ids))
         self._socket, theirs = socket.socketpair()
         with theirs, contextlib.ExitStack() as on_error:
             on_error.callback(self._socket.close)
             self._process = subprocess.Popen(
-                command, stdin=theirs.fileno(), stdout=subprocess.DEVNULL, cwd="/", env={}, start_new_session=True
+                command, stdin=theirs.fileno(), stdout=subprocess.DEVNULL, cwd="/", env=env, start_new_session=True
             )
             on_error.pop_all()
         self._socket.settimeout(_POLL_S)

@@ -22,6 +22,7 @@ from ...protocol.errors import MesosActorError
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import UNLIMITED, Command, RLimit
 from ...protocol.validation.rlimits import rlimits_error
+from ...runtime.own_python import add_library_path
 from ..host_paths.accounts import AccountError, Owner, last_account, own_name
 from ..host_paths.home_states import FIRST_PERSON_ID
 from ..host_paths.rights import Reader
@@ -29,7 +30,7 @@ from ..launcher.program import UMASK
 from ..launcher.spawn import DEFAULT_PATH
 
 INHERITED = ("PATH", "HOME", "LANG")
-"""The only variables that a task without an image inherits from the agent. Others may contain secrets."""
+"""All that a task without an image inherits from the agent, besides its library path. Others may contain secrets."""
 HIGH_SYSTEM_IDS = (range(61_184, 65_536), range(4_294_967_294, 1 << 32))
 """The ids of systemd's dynamic users, of Debian's `slurm`, `ceph` and the like, and of `nobody` and `nfsnobody`."""
 
@@ -112,7 +113,10 @@ def environment_of(
     """
     has_image = bool(launch.command.image)
     inherited = _inherited(None if has_image else owner_of(launch.command.user), has_image)
-    return launch_environment(launch, sandbox, extra, {**inherited, **launch.default_env, **defaults})
+    env = launch_environment(launch, sandbox, extra, {**inherited, **launch.default_env, **defaults})
+    if not has_image:  # the agent's Python also runs inside tasks, for example as the worker of calls
+        add_library_path(env)
+    return env
 
 
 def launch_environment(

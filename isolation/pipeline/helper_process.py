@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
-import importlib.util
 import json
 import os
 import resource
@@ -20,11 +19,11 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import IO, Any
 
 import msgspec
 
+from ...runtime.own_python import own_python, with_packages
 from ..images.errors import FULL_ERRNOS
 from ..images.tar import ByteSource
 
@@ -77,19 +76,15 @@ def run_in_helper(
 
     Raises FetchError, OSError if the process cannot start, and any error from reading `source`.
     """
-    # Locate the packages without importing them: most agents never need most of them.
-    specs = [
-        importlib.util.find_spec(name)
-        for name in ("mesos_actor", "msgspec", "urllib3", "isal", "zstandard", "jinja2", "markupsafe")
-    ]
-    paths = dict.fromkeys(str(Path(spec.origin).parents[1]) for spec in specs if spec is not None and spec.origin)
+    program = with_packages(program, "msgspec", "urllib3", "isal", "zstandard", "jinja2", "markupsafe")
+    command, env = own_python("-c", program, env={**_MALLOC_SETTINGS, "ORDER": msgspec.json.encode(order).decode()})
     process = subprocess.Popen(
-        [sys.executable, "-I", "-S", "-X", "utf8", "-c", f"import sys; sys.path += {list(paths)!r}; {program}"],
+        command,
         stdin=source if is_file else subprocess.PIPE,  # type: ignore[arg-type]
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         cwd=cwd,
-        env={**_MALLOC_SETTINGS, "ORDER": msgspec.json.encode(order).decode()},
+        env=env,
     )
     with process:
         try:

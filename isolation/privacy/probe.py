@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-import mesos_actor
+from ...runtime.own_python import own_python, with_packages
 
 TIMEOUT_S = 10.0
 
@@ -16,13 +16,12 @@ TIMEOUT_S = 10.0
 def hiding_error(directory: Path) -> str:
     """Try to hide `directory` in a new process. Returns why the host refuses that; empty if it does not, or if the
     trial itself fails, so that doubt does not expose the keys."""
-    packages = str(Path(mesos_actor.__file__).parents[1])
-    program = f"import sys; sys.path.append({packages!r}); from {__name__} import main; main()"
+    command, env = own_python("-c", with_packages(f"from {__name__} import main; main()"), str(directory))
     try:
-        command = [sys.executable, "-I", "-S", "-c", program, str(directory)]
-        return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False).stdout.strip()
+        ended = subprocess.run(command, env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     except (OSError, subprocess.TimeoutExpired):
         return ""
+    return ended.stdout.strip()
 
 
 def main() -> None:

@@ -89,14 +89,14 @@ class Host:
 
     def start(self, idle_s: float = 30) -> subprocess.Popen[bytes]:
         self.directory.mkdir(parents=True, exist_ok=True)
-        command = _command(self.directory, idle_s)
+        command = _command(self.directory, idle_s).argv
         tail = command[command.index("-c", 6) - 5 :]  # without the part that detaches it
         return self._run(tail)
 
     def start_as_subreaper(self, patches: str = "") -> subprocess.Popen[bytes]:
         """Start a launcher that inherits orphans, as an agent's does. It first runs the Python code `patches`."""
         self.directory.mkdir(parents=True, exist_ok=True)
-        command = _command(self.directory, 30)
+        command = _command(self.directory, 30).argv
         command[6] = command[6].replace("if os.fork(): os._exit(0)", "")  # it stays our child
         command[-3] = command[-3].replace("; main()", f"\n{patches}\nmain()")
         return self._run(command)

@@ -327,7 +327,7 @@ def test_the_launcher_imports_no_large_module() -> None:
         "print(sorted({'msgspec', 'zmq', 'psutil', 'asyncio', 'ctypes', 'pathlib', 'subprocess', 'threading',"
         "'logging', 'dataclasses', 'json', 'tempfile', 'inspect'} & set(sys.modules)))"
     )
-    paths = _command(Path("/"), 0)[-3]
+    paths = _command(Path("/"), 0).argv[-3]
     assert "import sys; sys.path += " in paths
     setup = paths.partition("; from")[0]
 

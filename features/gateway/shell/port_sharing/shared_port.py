@@ -12,15 +12,13 @@ import os
 import secrets
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-import mesos_actor
-
 from .....isolation.portable_calls import memfd_create
 from .....runtime.logs import Log
+from .....runtime.own_python import own_python, with_packages
 from .....transport.settings import TransportSettings
 from .....transport.zmq_sockets import cannot_listen, limit_unsent
 from ..driver_marks import save_first_packets
@@ -118,15 +116,14 @@ class SharedPort:
         if self._pass:
             self._control.send(f"pass {self._pass}".encode())
         descriptors = [inherited.fileno() for inherited in (self._public, self._gateways, theirs, self._counters)]
-        packages = str(Path(mesos_actor.__file__).parents[1])
-        program = f"import sys; sys.path.append({packages!r}); from {__package__}.process import main; main()"
-        command = [sys.executable, "-I", "-S", "-X", "utf8", "-c", program, *map(str, descriptors), self._name]
+        program = with_packages(f"from {__package__}.process import main; main()")
+        command, env = own_python("-c", program, *map(str, descriptors), self._name, env=os.environ)
         command += [] if self._serves_http else ["off"]
         try:
             with theirs:
                 # In a group of its own, Ctrl-C does not reach it before it ignores that.
                 self._process = subprocess.Popen(
-                    command, stdin=subprocess.DEVNULL, pass_fds=descriptors, process_group=0
+                    command, env=env, stdin=subprocess.DEVNULL, pass_fds=descriptors, process_group=0
                 )
         except OSError as error:  # no memory or no process left on this host
             self._close_control()

@@ -1,0 +1,49 @@
+"""How a daemon starts its own interpreter for a helper process.
+
+Helpers have the daemon's rights, and some work in a task's sandbox. So nothing that they load may come from their
+working directory or from a task's variables.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping
+from importlib.util import find_spec
+from pathlib import Path
+from typing import NamedTuple
+
+LIBRARY_PATH = "LD_LIBRARY_PATH"
+
+
+class Invocation(NamedTuple):
+    """The command line and the whole environment of a new process."""
+
+    argv: list[str]
+    env: dict[str, str]
+
+
+def own_python(*arguments: str, env: Mapping[str, str] | None = None) -> Invocation:
+    """Return how to start this interpreter with `arguments`, and with `env` besides the variables that it needs. It
+    finds only the standard library; see `with_packages`."""
+    variables = dict(env or {})
+    variables.pop(LIBRARY_PATH, None)
+    add_library_path(variables)
+    return Invocation([sys.executable, "-I", "-S", "-X", "utf8", *arguments], variables)
+
+
+def with_packages(code: str, *packages: str) -> str:
+    """Return Python code that runs `code` and lets it import mesos_actor and `packages`. Imports none of them here."""
+    specs = map(find_spec, ("mesos_actor", *packages))
+    paths = dict.fromkeys(str(Path(spec.origin).parents[1]) for spec in specs if spec is not None and spec.origin)
+    return f"import sys; sys.path += {list(paths)!r}; {code}"
+
+
+def add_library_path(env: dict[str, str]) -> None:
+    """Append this process's LD_LIBRARY_PATH to that of `env`. A Python from `module load` may not start without it."""
+    # The loader also splits at semicolons, and looks up an empty or relative entry in the working directory.
+    entries = os.environ.get(LIBRARY_PATH, "").replace(";", ":").split(":")
+    ours = [entry for entry in entries if entry.startswith("/")]
+    if ours:
+        given = env[LIBRARY_PATH].split(":") if env.get(LIBRARY_PATH) else []
+        env[LIBRARY_PATH] = ":".join(dict.fromkeys([*given, *ours]))

@@ -1,4 +1,4 @@
-"""What this process was given of its host: by CPU affinity, by its cgroups, and by a Slurm job."""
+"""What an agent's tasks may use of their host, as limited by CPU affinity, by cgroups, and by a Slurm job."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ..protocol.resources.bundle import MIB, MILLI
+from .cgroups.cpu_sets import numbers_of
 
 SLURM_JOB = "SLURM_JOB_ID"
 AGENT_MEM_MB = 128
@@ -22,9 +23,13 @@ class Allotment(NamedTuple):
     mem_bytes: int = 0
 
 
-def find_allotment(environ: Mapping[str, str], root: Path = Path("/")) -> Allotment:
-    """Return the least of all limits. System files are read below `root`."""
-    limits = [Allotment(len(os.sched_getaffinity(0)) * MILLI), _of_slurm(environ), *map(_of_cgroup, _cgroups(root))]
+def find_allotment(environ: Mapping[str, str], root: Path = Path("/"), tasks_cgroup: str = "") -> Allotment:
+    """Return the least of all limits. System files are read below `root`. `tasks_cgroup` is the directory of the cgroup
+    in which tasks run; empty if that is this process's."""
+    cgroups = (Path(tasks_cgroup), *Path(tasks_cgroup).parents) if tasks_cgroup else _cgroups(root)
+    limits = [Allotment(len(os.sched_getaffinity(0)) * MILLI), _of_slurm(environ)]
+    for cgroup in cgroups:
+        limits += _of_cgroup(cgroup)
     return Allotment(
         min(limit.millicpus for limit in limits if limit.millicpus),
         min((limit.mem_bytes for limit in limits if limit.mem_bytes), default=0),
@@ -47,14 +52,17 @@ def _cgroups(root: Path) -> Iterator[Path]:
             yield root / "sys/fs/cgroup" / controllers / cgroup
 
 
-def _of_cgroup(directory: Path) -> Allotment:
+def _of_cgroup(directory: Path) -> Iterator[Allotment]:
     quota, _, period = _read(directory / "cpu.max").partition(" ")
     quota_us = _number(quota or _read(directory / "cpu.cfs_quota_us"))
     period_us = _number(period or _read(directory / "cpu.cfs_period_us"))
-    millicpus = quota_us * MILLI // period_us if period_us else 0
+    if period_us:
+        yield Allotment(millicpus=quota_us * MILLI // period_us)
+    yield Allotment(millicpus=len(numbers_of(_read(directory / "cpuset.cpus.effective"))) * MILLI)
 
-    memory = _read(directory / "memory.max") or _read(directory / "memory.limit_in_bytes")
-    return Allotment(millicpus, _number(memory))
+    # Above memory.high nothing is killed, but the kernel slows the processes almost to a halt.
+    for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
+        yield Allotment(mem_bytes=_number(_read(directory / name)))
 
 
 def _read(file: Path) -> str:

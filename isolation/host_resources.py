@@ -2,12 +2,10 @@
 
 Follows Mesos (docs/attributes-resources.md, src/slave/containerizer/containerizer.cpp `Containerizer::resources`,
 src/slave/constants.hpp): all cores; memory minus 1 GB, or half if below 2 GB; the work directory's file system minus 5
-GB, or half if below 10 GB; ports 31000 to 32000. A failed measurement gives a warning and a default: 1 cpu, 1 GB of
-memory, 10 GB of disk. A GB is 1024 MB, a MB is 1024 * 1024 bytes. GPUs must always be declared.
+GB, or half if below 10 GB; ports 31000 to 32000. A failed measurement gives a warning and a default: 1 GB of memory,
+10 GB of disk. A GB is 1024 MB, a MB is 1024 * 1024 bytes. GPUs must always be declared.
 
-As in Mesos, all host cores count, regardless of this process's CPU affinity or cgroup. The agent may then offer more
-than it can use, and `detect` warns about that. Declare `cpus` to override. An agent that is ephemeral, or runs in a
-Slurm job, is a guest on its host, and offers only its allotment.
+Unlike in Mesos, an agent in a container, a systemd slice or a Slurm job offers only its allotment.
 """
 
 from __future__ import annotations
@@ -23,9 +21,8 @@ import msgspec
 from ..protocol.environment import VISIBLE_GPUS
 from ..protocol.errors import ConfigError
 from ..protocol.resources.bundle import MIB, MILLI, Resource, Resources
-from .allotment import AGENT_MEM_MB, SLURM_JOB, Allotment, find_allotment
+from .allotment import AGENT_MEM_MB, Allotment, find_allotment
 
-DEFAULT_CPUS = 1
 DEFAULT_MEM_MB = 1_024
 DEFAULT_DISK_MB = 10_240
 DEFAULT_PORTS = ((31_000, 32_000),)
@@ -36,15 +33,11 @@ _KEPT_DISK_MB = 5_120
 class Measured(msgspec.Struct, frozen=True, kw_only=True):
     """Measurements of the host; None where unavailable."""
 
-    cpus: int | None
-    """Logical cores of the host."""
-    usable_cpus: int | None
-    """Logical cores that this process may run on."""
     mem_bytes: int | None
     """Physical memory."""
     disk_bytes: int | None
     """Size of the work directory's file system."""
-    allotment: Allotment = Allotment()
+    allotment: Allotment
 
 
 class Detected(msgspec.Struct, frozen=True):
@@ -63,7 +56,7 @@ def detect(declared: Resources, measured: Measured, *, without: Sequence[str] = 
     found: list[Resource] = []
     warnings: list[str] = []
     if "cpus" not in named:
-        found.append(Resource("cpus", measured.allotment.millicpus or _cpus(measured, warnings) * MILLI))
+        found.append(Resource("cpus", measured.allotment.millicpus))
     if "mem" not in named:
         kept = _kept_mb(measured.mem_bytes, _KEPT_MEM_MB, DEFAULT_MEM_MB, "mem", warnings)
         if measured.allotment.mem_bytes:
@@ -77,46 +70,27 @@ def detect(declared: Resources, measured: Measured, *, without: Sequence[str] = 
     return Detected(declared + Resources(tuple(found)).normalized(), tuple(warnings))
 
 
-def _cpus(measured: Measured, warnings: list[str]) -> int:
-    if not measured.cpus or measured.cpus < 0:
-        warnings.append(_not_measured("cpus", str(DEFAULT_CPUS)))
-        return DEFAULT_CPUS
-    if measured.usable_cpus is not None and 0 < measured.usable_cpus < measured.cpus:
-        warnings.append(
-            f"cpus: offering all {measured.cpus} cores of the host, but this process may use only "
-            f"{measured.usable_cpus}; declare cpus:{measured.usable_cpus} in --resources to offer those"
-        )
-    return measured.cpus
-
-
 def _kept_mb(size_bytes: int | None, kept_back_mb: int, default_mb: int, name: str, warnings: list[str]) -> int:
     """The amount to offer, in whole MB: the size minus `kept_back_mb`, but at least half the size."""
     size_mb = 0 if size_bytes is None else size_bytes // MIB
     if size_mb < 2:
-        warnings.append(_not_measured(name, f"{default_mb} MiB"))
+        warnings.append(f"{name}: could not be measured, offering {default_mb} MiB; declare {name} in --resources")
         return default_mb
     return size_mb - kept_back_mb if size_mb >= 2 * kept_back_mb else size_mb // 2
 
 
-def _not_measured(name: str, default: str) -> str:
-    return f"{name}: could not be measured, offering {default}; declare {name} in --resources"
-
-
-def measure(work_dir: Path, *, is_ephemeral: bool = False) -> Measured:
-    """Measure this host and the file system of `work_dir`, which need not exist yet. Never raises."""
-    usable_cpus = mem_bytes = disk_bytes = None
-    with suppress(OSError):
-        usable_cpus = len(os.sched_getaffinity(0))
+def measure(work_dir: Path, tasks_cgroup: str = "") -> Measured:
+    """Measure this host and the file system of `work_dir`, which need not exist yet. `tasks_cgroup` is as for
+    `find_allotment`."""
+    mem_bytes = disk_bytes = None
     with suppress(OSError, IndexError):
         mem_bytes = int(Path("/proc/meminfo").read_text().partition("MemTotal:")[2].split()[0]) << 10
     with suppress(OSError):
         nearest = next(path for path in (work_dir, *work_dir.absolute().parents) if path.exists())
         disk_bytes = shutil.disk_usage(nearest).total
 
-    allotment = find_allotment(os.environ) if is_ephemeral or SLURM_JOB in os.environ else Allotment()
-    return Measured(
-        cpus=os.cpu_count(), usable_cpus=usable_cpus, mem_bytes=mem_bytes, disk_bytes=disk_bytes, allotment=allotment
-    )
+    allotment = find_allotment(os.environ, tasks_cgroup=tasks_cgroup)
+    return Measured(mem_bytes=mem_bytes, disk_bytes=disk_bytes, allotment=allotment)
 
 
 def visible_gpus(declared: Resources, environ: Mapping[str, str], setting: Sequence[str] = ()) -> tuple[str, ...]:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from .logs import Log
 
 DEFAULT_MASTERS = "127.0.0.1:5050"
-"""This user's one-host cluster."""
+"""Where a one-host cluster listens unless that port is taken; see `default_masters`."""
 MASTERS_FILE = "masters"
 """In a key directory: one line `host:port,...`."""
 CONTEXT_VARIABLE = "MESOS_ACTOR_CONTEXT"
@@ -55,7 +55,7 @@ def credentials(
     given = masters or os.environ.get("MESOS_ACTOR_MASTERS")
     named = master_addresses(given) if given else ()
     directory = given_key_dir(key_dir, named) or user_key_dir()
-    addresses = named or (() if insecure else stored_masters(directory)) or master_addresses(DEFAULT_MASTERS)
+    addresses = named or (() if insecure else stored_masters(directory)) or master_addresses(default_masters())
     wanted = masters if isinstance(masters, KnownMasters) else addresses
     if not isinstance(masters, KnownMasters):  # such a list comes from an earlier call, or from a `LocalCluster`
         _check_test_may_reach(addresses)
@@ -140,6 +140,28 @@ def store_masters(key_dir: Path, masters: Sequence[str], name: str = MASTERS_FIL
         if stored_masters(key_dir, name) == addresses:
             return
     replace_file(key_dir / name, ",".join(map(name_of, addresses)).encode(), 0o644)
+
+
+def default_masters() -> str:
+    """Return the `host:port` of this user's one-host cluster on this host. Raises ConfigError."""
+    path = _default_masters_file()
+    if not os.path.lexists(path):  # also for a service's user who may not enter the home
+        return DEFAULT_MASTERS
+    return ",".join(map(name_of, stored_masters(path.parent, path.name))) or DEFAULT_MASTERS
+
+
+def store_default_masters(master: str) -> None:
+    """Make `default_masters` return this `host:port`. Raises OSError, SecurityError."""
+    path = _default_masters_file()
+    if master != DEFAULT_MASTERS:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        store_masters(path.parent, [master], path.name)
+    elif path.exists():
+        path.unlink()
+
+
+def _default_masters_file() -> Path:
+    return user_key_dir().with_name(f"{MASTERS_FILE}@{os.uname().nodename}")  # other hosts may share the home
 
 
 def given_key_dir(key_dir: str | Path | None, masters: Sequence[Address] = ()) -> Path | None:

@@ -10,7 +10,7 @@ from typer import Argument
 
 from ...runtime import credentials
 from ...runtime.config_values import name_of
-from ...runtime.credentials import CONTEXT_VARIABLE, DEFAULT_MASTERS, LOCAL_CONTEXT
+from ...runtime.credentials import CONTEXT_VARIABLE, LOCAL_CONTEXT
 from .options import AsJson, Subcommands
 from .output import Column, fail, print_rows
 
@@ -28,7 +28,7 @@ def list_contexts(as_json: AsJson = False) -> None:
     rows = []
     for name in credentials.context_names():
         directory = credentials.context_dir(name)
-        masters = ",".join(map(name_of, credentials.stored_masters(directory))) or DEFAULT_MASTERS
+        masters = ",".join(map(name_of, credentials.stored_masters(directory))) or credentials.default_masters()
         rows.append({"name": name, "current": directory == current, "masters": masters, "key_dir": str(directory)})
     print_rows(rows, CONTEXTS, as_json, "")
 

@@ -86,7 +86,7 @@ Masters = Annotated[
         "--masters",
         metavar="HOST:PORT[,…]",
         envvar="MESOS_ACTOR_MASTERS",
-        help="The masters' addresses. Default: the current context's masters, or else 127.0.0.1:5050.",
+        help="The masters' addresses. Default: the current context's masters, or else your own cluster here.",
     ),
 ]
 KeyDir = Annotated[
@@ -160,13 +160,13 @@ def _connection(context_name: str, **fields: Any) -> Connection:
     cluster = Connection(**fields)
     if not context_name:
         return cluster
-    from ...runtime.credentials import DEFAULT_MASTERS, existing_context, stored_masters
+    from ...runtime.credentials import default_masters, existing_context, stored_masters
 
     if cluster.key_dir not in ("", os.environ.get("MESOS_ACTOR_KEY_DIR")):
         raise BadParameter("--context and --key-dir both name the keys; give one of them")
     cluster = cluster._replace(key_dir=(directory := existing_context(context_name)))
     if cluster.masters == os.environ.get("MESOS_ACTOR_MASTERS"):
-        return cluster._replace(masters=stored_masters(directory) or DEFAULT_MASTERS)
+        return cluster._replace(masters=stored_masters(directory) or default_masters())
     return cluster
 
 

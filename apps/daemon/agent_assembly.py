@@ -59,6 +59,7 @@ from ...transport.security import Keys, user_key_dir
 from ...transport.zmq import ZmqTransport
 from .agent_health import gpus_of, health_port
 from .agent_keys import KeysPort
+from .default_directory import shared_state_dir
 from .executor_keys import ExecutorKeys, KeyTrackingContainerizer
 from .start_config import StartConfig
 
@@ -153,11 +154,11 @@ class AgentAssembly:
         config = self.config
         check_disks(config.resources)
         self._executor_keys = ExecutorKeys(work_dir, self._transport, self._log)
-        measured = measure(work_dir, is_ephemeral=config.lifetime is not None)
+        choice = self._isolation()
+        measured = measure(work_dir, config.cgroup_root if choice.name == "cgroups" else "")
         detected = detect(config.resources, measured, without=sorted(config.without))
         for warning in detected.warnings:
             self._log.event("warning", "resources", {"text": warning})
-        choice = self._isolation()
         gpus = gpus_of(config, choice.name)
         gpus.selection.remember_in(work_dir)
         containers = self._containerizer(choice.name, work_dir, detected.resources, gpus.selection)
@@ -300,9 +301,8 @@ class AgentAssembly:
         for directory in volumes:
             with contextlib.suppress(OSError):  # the disk is checked, and its error reported, when its port is made
                 directory.mkdir(mode=0o711)
-        directories = filter(
-            None, (self.config.work_dir, self.config.key_dir, user_key_dir(), contexts_dir(), *volumes)
-        )
+        state = shared_state_dir(self.config.work_dir) or self.config.work_dir
+        directories = filter(None, (state, self.config.key_dir, user_key_dir(), contexts_dir(), *volumes))
         return tuple(dict.fromkeys(map(Hidden.of, filter(os.path.isdir, directories))))
 
     def _executor_environment(self, container_id: ContainerId) -> dict[str, str]:

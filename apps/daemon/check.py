@@ -116,6 +116,8 @@ def _settings(config: StartConfig, part: ProcessRole) -> Said:
     used = config.values(part.role)
     if unused := [name for name in config.sources if name not in used]:
         yield "warning", f"without effect on this {part.role}: {', '.join(unused)}"
+    for text in config.library_warnings():
+        yield "warning", text
     for name in config.overridden:
         yield "warning", f"{config.sources[name]} overrides {name} of the file"
 
@@ -155,7 +157,9 @@ def _disk_image(config: StartConfig, part: ProcessRole) -> Said:
 def _resources(config: StartConfig, part: ProcessRole) -> Said:
     from ...isolation.host_resources import detect, measure
 
-    detected = detect(config.resources, measure(config.directory(part.role)), without=sorted(config.without))
+    tasks_cgroup = config.cgroup_root if _isolation_name(config, part) == "cgroups" else ""
+    measured = measure(config.directory(part.role), tasks_cgroup)
+    detected = detect(config.resources, measured, without=sorted(config.without))
     yield "ok", detected.resources.with_units()
     for warning in detected.warnings:
         yield "warning", warning

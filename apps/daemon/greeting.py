@@ -7,9 +7,10 @@ import os
 import shlex
 from pathlib import Path
 
+from ...protocol.errors import SecurityError
 from ...protocol.validation.network import is_loopback
 from ...runtime.config_values import host_and_port, join_host_port
-from ...runtime.credentials import DEFAULT_MASTERS, LOCAL_CONTEXT, current_context
+from ...runtime.credentials import LOCAL_CONTEXT, current_context, default_masters, store_default_masters
 from ...runtime.logs import Log
 from ...runtime.storage.reserve import Reserve
 from .start_config import KINDS, StartConfig
@@ -44,16 +45,27 @@ def greeting(config: StartConfig, role: str, where: str, *, may_give_orders: boo
     return [*lines, f"to end {what}: {how}"]
 
 
+def tell_commands(config: StartConfig, where: str, log: Log) -> None:
+    """Let this user's commands on this host find the one-host cluster at `where` without --masters."""
+    try:
+        store_default_masters(_masters_from_here(config, "both", where))
+    except (OSError, SecurityError) as error:
+        text = f"commands need --masters, because this cluster's address cannot be stored: {error}"
+        log.event("warning", "address_not_stored", {"text": text})
+
+
+def _masters_from_here(config: StartConfig, role: str, where: str) -> str:
+    if role != "both":
+        return ",".join(config.masters) or where
+    if config.bind:
+        return where
+    return join_host_port("127.0.0.1", host_and_port("masters", where)[1])
+
+
 def _connection_options(config: StartConfig, role: str, where: str) -> list[str]:
     """Return the options with which a command on this host reaches the cluster."""
-    if role != "both":
-        masters = ",".join(config.masters) or where
-    elif config.bind:
-        masters = where
-    else:
-        masters = join_host_port("127.0.0.1", host_and_port("masters", where)[1])
-
-    options = [] if masters == DEFAULT_MASTERS else ["--masters", masters]
+    masters = _masters_from_here(config, role, where)
+    options = [] if masters == default_masters() else ["--masters", masters]
     if config.insecure:
         options.append("--insecure")
     elif config.key_dir:

@@ -21,6 +21,7 @@ from ...transport.settings import MASTER_TRANSPORT
 from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
 from .addresses import first_address
+from .greeting import OPENED_FILE
 from .start_config import ProcessRole, StartConfig, own_hosts, own_master, recorded_name
 
 if TYPE_CHECKING:
@@ -42,6 +43,8 @@ class Listener:
         self.keys = keys
         self.log = log
         self.reserve = reserve
+        self._may_leave_default_port = config.port is None and config.is_default_cluster(part.role)
+        self._chooses_port = part.port == 0 or self._may_leave_default_port
         self.transport: ZmqTransport | None = None
         self.shared_port: SharedPort | None = None
         #: Masters for which no explanation of a failed handshake has been logged yet.
@@ -58,6 +61,11 @@ class Listener:
     def _ports(self) -> list[int]:
         """Return the ports to try, in this order; 0: any free one."""
         config = self.config
+        if self._may_leave_default_port:
+            # Another user's cluster may have the port. But hosts that have joined would not find this one elsewhere.
+            port = self._remembered_port() or self.part.port
+            return [port] if (config.work_dir / OPENED_FILE).exists() else [port, 0]
+
         wanted = [self._remembered_port()]
         of_masters = {host_and_port("masters", master)[1] for master in config.masters}
         if config.port is None and self.part.role == "agent" and not config.on_loopback:
@@ -67,7 +75,7 @@ class Listener:
     def _remembered_port(self) -> int:
         """Return the port chosen when this work directory was last used, because executors reconnect to it. Returns 0
         if a port is configured or none was ever chosen."""
-        if self.part.port != 0:
+        if not self._chooses_port:
             return 0
         try:
             line = self._port_file().read_text(errors="replace")
@@ -105,7 +113,7 @@ class Listener:
             settings=MASTER_TRANSPORT if self.part.role == "master" else None,
         )
         port = self.transport.node.rpartition(":")[2]
-        if self.part.port == 0:
+        if self._chooses_port:
             self.reserve.write(self._port_file(), seal_line(f"port {port}"))
         return self.transport
 

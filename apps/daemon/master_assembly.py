@@ -122,8 +122,7 @@ class MasterAssembly:
     ) -> None:
         if find_spec("re2") is None:
             raise ConfigError(
-                "a master needs the package google-re2, which this Python lacks; install mesos-actor with its extra "
-                "`master`, as in: pipx install --force '.[master]'"
+                "a master needs the package google-re2, which this Python lacks; run: pip install google-re2"
             )
 
         self.config = config

@@ -8,7 +8,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from mesos_actor.isolation.allotment import find_allotment
+from mesos_actor.isolation.allotment import Allotment, find_allotment
 from mesos_actor.isolation.host_resources import Measured, detect, measure
 from mesos_actor.protocol.resources.bundle import MIB, Resources
 
@@ -16,12 +16,10 @@ GB = 1_024 * MIB
 
 
 def measured(
-    cpus: int | None = 8,
     mem_bytes: int | None = 16 * GB,
     disk_bytes: int | None = 100 * GB,
-    usable_cpus: int | None = 8,
 ) -> Measured:
-    return Measured(cpus=cpus, usable_cpus=usable_cpus, mem_bytes=mem_bytes, disk_bytes=disk_bytes)
+    return Measured(allotment=Allotment(8_000), mem_bytes=mem_bytes, disk_bytes=disk_bytes)
 
 
 def test_a_host_keeps_one_gb_of_memory_and_five_of_disk() -> None:
@@ -59,32 +57,24 @@ def test_what_is_declared_absent_is_not_detected() -> None:
 
 
 def test_what_cannot_be_measured_has_a_default_and_a_warning() -> None:
-    found = detect(Resources(), measured(None, None, None, None))
+    found = detect(Resources(), measured(None, None))
 
-    assert str(found.resources) == "cpus:1;disk:10240;mem:1024;ports:[31000-32000]"
-    assert [warning.partition(":")[0] for warning in found.warnings] == ["cpus", "mem", "disk"]
-    assert "declare mem in --resources" in found.warnings[1]
-
-
-def test_fewer_usable_cores_are_warned_about_and_not_subtracted() -> None:
-    found = detect(Resources(), measured(cpus=8, usable_cpus=2))
-
-    assert found.resources.millicpus() == 8_000
-    assert "may use only 2; declare cpus:2 in --resources" in found.warnings[0]
-    assert detect(Resources.of(cpus=2), measured(cpus=8, usable_cpus=2)).warnings == ()
+    assert str(found.resources) == "cpus:8;disk:10240;mem:1024;ports:[31000-32000]"
+    assert [warning.partition(":")[0] for warning in found.warnings] == ["mem", "disk"]
+    assert "declare mem in --resources" in found.warnings[0]
 
 
 def test_this_host_can_be_measured_even_before_the_work_directory_exists(tmp_path: Path) -> None:
     found = measure(tmp_path / "not" / "there" / "yet")
 
-    assert found.cpus is not None and found.cpus >= 1
+    assert found.allotment.millicpus > 0
     assert found.mem_bytes == psutil.virtual_memory().total
     assert found.disk_bytes == psutil.disk_usage(str(tmp_path)).total
     assert detect(Resources(), found).resources.error() is None
 
 
 def test_a_host_that_cannot_be_measured_raises_nothing(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    def refuse(*_: object) -> None:
+    def refuse(*_: object, **_options: object) -> None:
         raise OSError("no /proc here")
 
     monkeypatch.setattr(Path, "read_text", refuse)
@@ -104,6 +94,7 @@ def test_a_host_that_cannot_be_measured_raises_nothing(monkeypatch: pytest.Monke
         ({"SLURM_CPUS_ON_NODE": "2", "SLURM_MEM_PER_CPU": "100"}, {}, (2_000, 200 << 20)),
         ({"SLURM_CPUS_ON_NODE": "9", "SLURM_MEM_PER_NODE": "0"}, {}, (4_000, 0)),
         ({"SLURM_MEM_PER_NODE": "500"}, {"job/memory.max": "7", "job/step/memory.max": "9"}, (4_000, 7)),
+        ({}, {"job/memory.high": "7", "job/memory.max": "9", "job/cpuset.cpus.effective": "0-1,3"}, (3_000, 7)),
         ({}, {"cpu.max": "150000 100000"}, (1_500, 0)),
         ({}, {"cpu,cpuacct/job/cpu.cfs_quota_us": "50", "cpu,cpuacct/job/cpu.cfs_period_us": "100"}, (500, 0)),
         ({}, {"memory/job/memory.limit_in_bytes": "7"}, (4_000, 7)),
@@ -126,12 +117,16 @@ def test_an_allotment_is_the_least_of_affinity_cgroups_and_slurm(
     assert find_allotment(environ, tmp_path) == expected
 
 
-def test_a_lasting_agent_keeps_to_an_allotment_only_in_a_slurm_job(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("tasks_cgroup", "offered"), [("", (500, 896)), ("slice/tasks", (750, 384))])
+def test_an_agent_offers_the_limits_of_the_cgroup_in_which_its_tasks_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tasks_cgroup: str, offered: tuple[int, int]
 ) -> None:
-    monkeypatch.delenv("SLURM_JOB_ID", raising=False)
-    assert not measure(tmp_path).allotment.millicpus
-    assert measure(tmp_path, is_ephemeral=True).allotment.millicpus
+    for name, quota_us, mem_bytes in (("agent", 50, GB), ("slice", 75, GB // 2)):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "cpu.max").write_text(f"{quota_us} 100")
+        (tmp_path / name / "memory.max").write_text(str(mem_bytes))
+    monkeypatch.setattr("mesos_actor.isolation.allotment._cgroups", lambda _: [tmp_path / "agent"])
 
-    monkeypatch.setenv("SLURM_JOB_ID", "7")
-    assert measure(tmp_path).allotment.millicpus
+    found = detect(Resources(), measure(tmp_path, tasks_cgroup and str(tmp_path / tasks_cgroup))).resources
+
+    assert (found.millicpus(), found.scalar("mem") // 1_000) == offered

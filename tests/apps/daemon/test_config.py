@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.actors.settings import AgentSettings, MasterSettings
 from mesos_actor.apps.daemon import config as config_module
-from mesos_actor.apps.daemon.config import default_work_dir, load_config
+from mesos_actor.apps.daemon.config import load_config
 from mesos_actor.apps.daemon.start_config import ProcessRole, StartConfig, own_hosts, own_master, role_of
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address
@@ -623,12 +623,6 @@ def test_this_host_is_known_by_name_and_by_address() -> None:
     assert own_hosts(masters) == {socket.gethostname().lower(), "localhost", "127.0.0.1"}
 
 
-def test_state_is_kept_where_the_system_keeps_it() -> None:
-    assert default_work_dir({}, is_root=True) == Path("/var/lib/mesos-actor")
-    assert default_work_dir({"XDG_STATE_HOME": "/s"}, is_root=False) == Path("/s/mesos-actor")
-    assert default_work_dir({"XDG_STATE_HOME": "s"}, is_root=False) == Path.home() / ".local/state/mesos-actor"
-
-
 @pytest.mark.parametrize("line", ['demand_patience = "5s"', "demand_patience_ms = 5", "hold_timeout_ms = 0"])
 def test_a_retired_setting_is_accepted_with_a_warning(line: str, tmp_path: Path) -> None:
     path = tmp_path / "master.toml"
@@ -639,3 +633,26 @@ def test_a_retired_setting_is_accepted_with_a_warning(line: str, tmp_path: Path)
     (warning,) = config.retirement_warnings()
     assert line.split()[0] in warning and str(path) in warning
     assert config.master == MasterSettings()
+
+
+def test_another_system_is_told_what_works_there(monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr("sys.platform", "darwin")
+        with pytest.raises(ConfigError, match=r"only on Linux; .*mesos-actor join.*mesos-actor sim"):
+            load_config({}, {})
+
+
+@pytest.mark.parametrize(
+    ("http", "aiohttp", "protobuf", "named"),
+    [
+        ("on", "3.9.10", "4.25.8", ["aiohttp", "protobuf"]),
+        ("on", "3.14.5", "10.0.0rc1", []),
+        ("off", "3.9.10", "4.25.8", []),
+    ],
+)
+def test_libraries_that_are_too_old_for_strangers_are_named(
+    monkeypatch: pytest.MonkeyPatch, http: str, aiohttp: str, protobuf: str, named: list[str]
+) -> None:
+    monkeypatch.setattr("importlib.metadata.version", {"aiohttp": aiohttp, "protobuf": protobuf}.get)
+
+    assert [text.split()[0] for text in load_config({"http": http}, {}).library_warnings()] == named

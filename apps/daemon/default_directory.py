@@ -1,0 +1,94 @@
+"""Chooses the work directory of a process that was given none.
+
+Several hosts may mount one home, so each host gets a directory there, which is named after the host. A file in the
+directory describes the machine, so that a host finds its directory again under a new name.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import socket
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+
+from ...protocol.errors import ConfigError
+from ...protocol.location import copied
+from ...protocol.messages.records import Location
+from ...runtime.storage.reserve import Reserve
+from ...runtime.work_directory import location_of
+
+HOSTS_DIRECTORY = "by-host"
+HOST_FILE = "host.json"
+
+
+class _Host(msgspec.Struct, frozen=True):
+    name: str
+    location: Location
+
+    def may_be(self, other: _Host) -> bool:
+        """Whether nothing but the name tells the two apart. Hosts of one image may differ only in their hardware."""
+        return self.location.system == other.location.system and not copied(self.location, other.location)
+
+
+def default_work_dir(environ: Mapping[str, str], *, is_root: bool) -> Path:
+    """Return this host's work directory, which need not exist: under /var/lib for root, otherwise under the XDG state
+    directory. Raises ConfigError."""
+    if is_root:
+        return Path("/var/lib/mesos-actor")
+
+    base = _user_state_dir(environ)
+    try:
+        return _choose_directory(base, _this_host())
+    except OSError as error:
+        raise ConfigError(f"work_dir: {error.filename}: {error.strerror}; correct that, or give --work-dir") from None
+
+
+def shared_state_dir(work_dir: Path) -> Path | None:
+    """Return the directory in this user's home that holds the state of all hosts; None if `work_dir` is elsewhere."""
+    base = _user_state_dir(os.environ)
+    return base if work_dir == base or work_dir.parent == base / HOSTS_DIRECTORY else None
+
+
+def record_host(work_dir: Path, reserve: Reserve) -> None:
+    """Mark a work directory in this user's home as this host's. Raises DiskFull, OSError."""
+    if shared_state_dir(work_dir) and (host := _this_host()) != _read_owner(work_dir):
+        reserve.write(work_dir / HOST_FILE, msgspec.json.encode(host).decode())
+
+
+def _user_state_dir(environ: Mapping[str, str]) -> Path:
+    state = environ.get("XDG_STATE_HOME", "")
+    if not state.startswith("/"):  # the XDG specification says to ignore a relative path
+        state = os.path.expanduser("~/.local/state")  # noqa: PTH111 (pathlib raises for a user without a home)
+    return Path(state, "mesos-actor")
+
+
+def _this_host() -> _Host:
+    return _Host(socket.gethostname() or "localhost", location_of(Path("/")))
+
+
+def _choose_directory(base: Path, host: _Host) -> Path:
+    directories = [base, *sorted(base.glob(f"{HOSTS_DIRECTORY}/*"))]
+    owners = {directory: owner for directory in directories if (owner := _read_owner(directory))}
+    own = [directory for directory, owner in owners.items() if owner.name == host.name]
+    own += [directory for directory, owner in owners.items() if owner.may_be(host)]
+    if own:
+        return own[0]
+
+    # Release 0.5.0 kept the state in `base` itself, and recorded no host.
+    if base not in owners and any(entry.name != HOSTS_DIRECTORY for entry in base.glob("*")):
+        return base
+
+    # A host that was renamed keeps the directory with its former name.
+    names = itertools.chain([host.name], (f"{host.name}.{number}" for number in itertools.count(2)))
+    candidates = (base / HOSTS_DIRECTORY / name for name in names)
+    return next(directory for directory in candidates if directory not in owners)
+
+
+def _read_owner(directory: Path) -> _Host | None:
+    try:
+        return msgspec.json.decode((directory / HOST_FILE).read_bytes(), type=_Host)
+    except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):  # the host's next start writes the file anew
+        return None

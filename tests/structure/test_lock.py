@@ -14,6 +14,7 @@ SETUP = configparser.ConfigParser(interpolation=None)
 SETUP.read(ROOT / "setup.cfg")
 _LISTS = (SETUP["options"]["install_requires"], *(SETUP["options.extras_require"][name] for name in ("dev", "docs")))
 WANTED = [Requirement(line) for text in _LISTS for line in text.splitlines() if line]
+REQUIRED = [Requirement(line) for line in SETUP["options"]["install_requires"].splitlines() if line]
 LINES = [line for line in (ROOT / "requirements-dev.txt").read_text().splitlines() if not line.startswith("#")]
 
 
@@ -38,3 +39,9 @@ def test_each_supported_python_gets_one_version_that_setup_allows() -> None:
         for wanted in WANTED:
             (pin,) = (pin for pin in chosen if pin.name == canonicalize_name(wanted.name))
             assert str(pin.specifier).removeprefix("==") in wanted.specifier, f"{wanted} on Python {python}"
+
+
+def test_our_requirements_keep_no_library_from_its_newest_release() -> None:
+    limited = {wanted.name for wanted in REQUIRED if [limit.operator for limit in wanted.specifier] != [">="]}
+
+    assert limited == {"cgroupspy", "pysyncobj"}

@@ -37,8 +37,26 @@ def read(kind: str, data: bytes) -> dict[str, Any]:
 
 def write(kind: str, value: dict[str, Any]) -> bytes:
     """Encode `value` as protobuf. Raises msgspec.ValidationError if it is not a valid `kind`."""
-    data: bytes = _class(kind)(**normal(kind, value, is_output=True)).SerializeToString(deterministic=True)
+    fields = normal(kind, value, is_output=True)
+    try:
+        built = _class(kind)(**fields)
+    except TypeError:  # older releases of protobuf take no dict as the value of a map
+        built = _build(message(kind), fields)
+    data: bytes = built.SerializeToString(deterministic=True)
     return data
+
+
+def _build(kind: Message, value: dict[str, Any]) -> Any:
+    fields = dict(value)
+    for name, inner in value.items():
+        field = kind.by_name[name]
+        if not isinstance(target := field.target, Message):
+            continue
+        if field.is_map:
+            fields[name] = {key: _build(target, element) for key, element in inner.items()}
+        else:
+            fields[name] = [_build(target, element) for element in inner] if field.repeated else _build(target, inner)
+    return _class(kind.name)(**fields)
 
 
 @cache

@@ -28,6 +28,8 @@ ONLY_LINUX = (
     "mesos_actor.transport.routing.tunnels",
     "mesos_actor.features.gateway.shell.port_sharing",
 )
+LINUX_PACKAGES = ("cgroupspy", "isal", "pynvml", "re2", "urllib3", "yaml", "zstandard")
+"""What setup.cfg installs only on Linux."""
 touched: list[str] = []
 
 
@@ -50,6 +52,8 @@ def leave_linux() -> None:
         body = ast.parse((Path(mypy.origin).parent / f"typeshed/stdlib/{stub}.pyi").read_text()).body
         for missing in set(declared(body, "linux")) - set(declared(body, "darwin")):
             vars(importlib.import_module(name)).pop(missing, None)
+    for name in LINUX_PACKAGES:
+        sys.modules[name] = None  # type: ignore[assignment]
     selectors.__dict__["DefaultSelector"] = selectors.PollSelector
     assert not any(hasattr(os, name) for name in ("O_PATH", "pidfd_open", "pipe2", "sched_getaffinity"))
 

@@ -49,7 +49,8 @@ class Activity:
         text = "".join(character if " " <= character <= "~" else "?" for character in self.text)
         layout = WITHOUT_BAR if self.fraction is None else WITH_BAR
         done = min(1.0, self.fraction or 0.0)
-        return tqdm.format_meter(done, 1, now_s - self.began_s, width - 1, text, ascii=".#", bar_format=layout)
+        line = tqdm.format_meter(done, 1, now_s - self.began_s, width - 1, text, ascii=".#", bar_format=layout)
+        return line[: width - 1]  # older releases of tqdm cut only a line that has a bar
 
 
 def _is_importing(frame: FrameType | None) -> bool:

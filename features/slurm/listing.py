@@ -390,7 +390,7 @@ def checked_request(text: str) -> Request | None:
     try:
         request = msgspec.convert(list(Request.decode(text)), Request)
         count = sum(map(len, request.ranges()))
-    except (ValueError, TypeError, AttributeError, OverflowError, RecursionError):
+    except (msgspec.DecodeError, ValueError, TypeError, AttributeError, OverflowError, RecursionError):
         return None
 
     is_well_formed = request.layout and len(request.files) == 3 and all(request.ranges())

@@ -167,7 +167,7 @@ async def _instruct(opened: client.Client, framework_id: str, instruction: msgsp
     data = await orders.instruct(opened, framework_id, instruction)
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
-    except (ValueError, RecursionError):
+    except (msgspec.DecodeError, ValueError, RecursionError):
         raise InvalidInput(
             f"job {id_number(framework_id)} did not answer with a JSON object; it is no built-in scheduler"
         ) from None

@@ -30,6 +30,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command, ContainerSpec
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.runtime.own_python import Invocation
 from tests.isolation.benches import wait_for_end
 from tests.isolation.container_ids import own_id
 from tests.isolation.images.image_files import archive, link, member, write_layout
@@ -51,8 +52,9 @@ def control_launcher(monkeypatch: pytest.MonkeyPatch, price: int) -> None:
     """Every task is short until `Job.let_time_pass`, and a container is made after `price` of them."""
     original = client._command
 
-    def command(directory: Path, idle_s: float) -> list[str]:
-        return [word.replace("; main()", _WITH_SLOW_CLOCK.format(price=price)) for word in original(directory, idle_s)]
+    def command(directory: Path, idle_s: float) -> Invocation:
+        argv, env = original(directory, idle_s)
+        return Invocation([word.replace("; main()", _WITH_SLOW_CLOCK.format(price=price)) for word in argv], env)
 
     monkeypatch.setattr(client, "_command", command)
     monkeypatch.setattr(isolator, "unpack_in_helper", unpack_here)

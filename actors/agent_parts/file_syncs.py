@@ -1,7 +1,8 @@
 """A success is reported only when the task's files are on disk. Otherwise a power cut would leave them empty.
 
 1. A command exits with 0, or an executor says that a task has finished.
-2. The port `sync` writes the sandbox and the volumes to disk. Meanwhile the task counts as running.
+2. The port `sync` writes the sandbox and the volumes to disk. Meanwhile the task counts as running, but the next
+   task of its queue may start (task_queues.py).
 3. The agent persists the success, and reports it.
 
 Steps 1 and 2 persist nothing. A restarted agent hears of the success again, from the launcher's log or the executor,
@@ -42,6 +43,8 @@ CONDITION = "slow-sync"
 LOOK_US = 10 * SECOND_US
 SLOW_US = 60 * SECOND_US
 """A longer sync is shown by `status`, and is no longer waited for if somebody has killed its task."""
+SHARE_US = 50_000
+"""A task that holds no resources any more waits this long for others, because one sync for all costs much less."""
 LOST_IN_REBOOT = "it had exited with 0, but the host went down before its files were known to be on disk"
 
 AfterSync = Callable[[Context, str], None]
@@ -114,7 +117,10 @@ class FileSyncs:
         assert definition.command is not None
         volumes = self._resources.writable_volumes(definition.command, definition.resources)
         group_container = container.group_container if isinstance(container, TaskRun) else ContainerId("")
-        request = SyncFiles(self._number, container.framework_id, container.container_id, group_container, volumes)
+        wait_us = SHARE_US if isinstance(container, TaskRun) and container.handed_over_us else 0
+        request = SyncFiles(
+            self._number, container.framework_id, container.container_id, group_container, volumes, wait_us
+        )
         ctx.send_at_once(SYNC, request)
 
         if not self._is_timer_set:

@@ -159,7 +159,7 @@ class StatusUpdates:
             self._registration.identity.agent_id,
             run.task.executor_id,
             run.container_id,
-            ctx.now_us,
+            run.held_until_us(ctx.now_us),
             stream.next_update_id(),
             exit_status=outcome.exit_status,
             signal=outcome.signal,
@@ -260,7 +260,16 @@ class StatusUpdates:
             ctx.send(CONTAINERIZER, ForgetContainer(run.container_id))
 
     @timer(BATCH_TIMER)
-    def send_batch(self, ctx: Context, _rest: str = "") -> None:
+    def on_batch_timer(self, ctx: Context, _rest: str = "") -> None:
+        """An instance that has just exited will have finished by the next batch, and so needs no RUNNING."""
+        exited = dict.fromkeys(run for run in self._started if run.handed_over_us > max(0, ctx.now_us - BATCH_US))
+        self._started = {run: None for run in self._started if run not in exited}
+        self.send_batch(ctx)
+        self._started |= exited
+        if exited:
+            self.send_batch_within(ctx, BATCH_US)
+
+    def send_batch(self, ctx: Context) -> None:
         """Persist and send all that is held back. Without a master, `resume` sends the updates later."""
         for run in list(self._started):
             self.send_start(ctx, run)
@@ -328,7 +337,9 @@ class StatusUpdates:
             del self._started[run]
             stream = run.stream
             stream.state = outcome.state
-            end = InstanceEnd(stream.launched_us, stream.running_since_us, ctx.now_us, outcome.statistics)
+            end = InstanceEnd(
+                stream.launched_us, stream.running_since_us, run.held_until_us(ctx.now_us), outcome.statistics
+            )
             self._finished.setdefault(run.array, []).append((run, end))
         else:
             self._send_outcome(ctx, run, outcome)

@@ -3,6 +3,9 @@
 A task's record is persisted when it is queued, so its start waits for no sync. After a restart, recovery drops the
 tasks without a container. A task is checked when it starts. Queues are dropped before each registration, so every task
 that starts later is known to the leader.
+
+A success is reported only once its files are on disk. The next task does not wait for that, unless it depends on the
+success. The leader counts the resources for the earlier task until it hears of that task's end.
 """
 
 from __future__ import annotations
@@ -91,6 +94,8 @@ class TaskQueues:
         #: Each queue by each of its running tasks, and by each of its waiting tasks.
         self.behind: dict[tuple[FrameworkId, TaskId], Queue] = {}
         self.waiting: dict[tuple[FrameworkId, TaskId], Queue] = {}
+        #: The queue's name of each task that has handed over its resources, and has not ended yet.
+        self._syncing: dict[TaskRun, str] = {}
 
     def open(self, ctx: Context, order: RunTasks, slots: Iterable[TaskId]) -> Queue | None:
         """Make an empty queue behind those of `slots` that run; None if none does."""
@@ -132,9 +137,40 @@ class TaskQueues:
         run = self._workload.run(framework_id, task_id)
         return None if run is None or run.stream.terminal or run.executor is not None else run
 
+    def hand_over(self, ctx: Context, exited: TaskRun, launch: Launcher) -> None:
+        """Start the next task in place of one that has succeeded and waits for the disk, if nothing is against that."""
+        key = (exited.framework_id, exited.task.task_id)
+        queue = self.behind.get(key)
+        if queue is None or not queue.tasks or queue.awaited_by_next() or self._host_problem():
+            return
+        # GPUs and unlisted ports count as taken until a task's end.
+        if exited.kill_grace_ms is not None or exited.gpus or exited.task.unlisted_ports:
+            return
+        if not self._start_first(ctx, queue, launch):
+            self._drop(ctx, queue, NOT_STARTED)
+            return
+
+        del self.behind[key]
+        del queue.running[exited.task.task_id]
+        exited.handed_over_us = ctx.now_us
+        self._syncing[exited] = queue.name
+
+    def _end_after_handover(self, ctx: Context, ended: TaskRun) -> None:
+        """A failed sync or a kill still ends the queue."""
+        queue = self._named.get(self._syncing.pop(ended))
+        if queue is not None and ended.stream.state is TaskState.FINISHED and ended.kill_grace_ms is None:
+            return
+        if queue is not None:
+            self._drop(ctx, queue, f"an earlier task, {ended.task.task_id}, was killed or has failed")
+        self._reports.send_batch_within(ctx, 0)
+
     def start_next(self, ctx: Context, ended: TaskRun, reason: Reason, launch: Launcher) -> None:
         """Give the resources of `ended` to the next task of its queue. If none follows, the master must hear soon that
         they are free."""
+        if ended in self._syncing:
+            self._end_after_handover(ctx, ended)
+            return
+
         queue = self.behind.pop((ended.framework_id, ended.task.task_id), None)
         if queue is not None:
             del queue.running[ended.task.task_id]
@@ -191,7 +227,9 @@ class TaskQueues:
         awaited = queue.awaited_by_next()
         if awaited and not (has_finished and awaited == ended.task.task_id):
             return f"{awaited} has not finished"
+        return self._host_problem()
 
+    def _host_problem(self) -> str:
         if not self._registration.connected:
             return "the agent has no master"
         condition = self._conditions.blocking

@@ -575,6 +575,7 @@ class Tasks:
 
         if run.stream.checks is not None:
             ctx.send(CHECKS, StopChecks(run.container_id))
+        self._queues.hand_over(ctx, run, self.run)
         self._syncs.after_sync(ctx, run, finish)
 
     def _end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:

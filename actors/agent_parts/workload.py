@@ -255,6 +255,8 @@ class TaskRun(msgspec.Struct, eq=False):
     """Its executor's time to end this duplicate has begun."""
     has_queue: bool = False
     """It belongs to a queue, so its updates may wait for those of the others."""
+    handed_over_us: int = 0
+    """When the next task of its queue got its resources, if that was before its files were on disk."""
     array: Array | None = None
     index: int = 0
     """Its index in `array`, whose record stands for its own."""
@@ -297,13 +299,18 @@ class TaskRun(msgspec.Struct, eq=False):
         ctx.persist(self.record_key, record)
         self.may_be_saved = True
 
+    def held_until_us(self, now_us: int) -> int:
+        """The time for its updates and its usage, so that two tasks are never charged for the same resources."""
+        return self.handed_over_us or now_us
+
     def report(self, whole: bool = False) -> TaskReport:
         """Build the task's report for the master; `whole` includes the full history."""
         stream = self.stream
+        holds_nothing = self.handed_over_us and not stream.terminal  # else a new leader would count the slot twice
         return TaskReport(
             self.framework_id,
             self.task.task_id,
-            self.task.resources,
+            Resources() if holds_nothing else self.task.resources,
             self.role,
             stream.state,
             self.task.executor_id,

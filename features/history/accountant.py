@@ -12,6 +12,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from msgspec import msgpack
+from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.agent import Agent
@@ -182,7 +183,8 @@ class Accountant:
         live = [run for run in self._workload.runs() if not run.stream.terminal]
         if live and self.enabled:
             for run in live:
-                self.usage.charge(self._row(ctx, run), self._state.accrued_us)
+                row = replace(self._row(ctx, run), seen_us=run.held_until_us(ctx.now_us))
+                self.usage.charge(row, self._state.accrued_us)
             self._count(ctx, accrued_us=ctx.now_us)
             self._accrue_later(ctx)
             self._report_later(ctx)

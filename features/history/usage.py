@@ -77,7 +77,7 @@ def task_row(
         stream.launched_us,
         stream.running_since_us,
         next((at_us for at_us, state, _, _ in stream.history if state == TaskState.KILLING), 0),
-        now_us if stream.terminal else 0,
+        run.held_until_us(now_us) if stream.terminal else 0,
         now_us,
         "" if command is None else _line(command)[:MAX_MESSAGE_CHARS],
         min(MAX_COUNT, task.max_completion_ms),

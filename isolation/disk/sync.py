@@ -2,7 +2,7 @@
 
 Each file is synced by itself, because syncfs(2) would also wait for all that the neighbours have written. The writes of
 many files are begun together, and tasks that end together have a thread each. So they share the commits of the file
-system's journal, and no task waits behind another's large file.
+system's journal, and no task waits behind another's large file. Only the short tasks of a job's queues share a thread.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ import errno
 import os
 import stat
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Generator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, Principal
+from ...protocol.ids import Address, FrameworkId, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import FilesSynced, SyncFiles, SyncOutput
 from ...protocol.ports import Outlet
@@ -34,6 +34,8 @@ from .space import sync_file_system
 
 ACCEPTS: Mapping[type[Message], Sender] = {SyncFiles: Sender.PORT, SyncOutput: Sender.PORT}
 THREADS_PER_JOB = 32
+MAX_SHARING = 32
+"""The requests that share one sync."""
 MAX_OPEN_FILES = 64
 """The files of one request whose writes are begun before the first is waited for."""
 MAX_DEPTH = 50
@@ -57,10 +59,16 @@ _NOT_WALKABLE = (errno.EACCES, errno.EPERM, errno.EMFILE, errno.ENFILE, errno.EA
 class _TreeSync:
     """Syncs the files and directories below one directory, without following links or entering other mounts."""
 
-    def __init__(self, changed_since_s: float) -> None:
-        self._changed_since_s = changed_since_s
+    def __init__(self) -> None:
+        self._changed_since_s = 0.0
         self._open: list[int] = []
         self._count = 0
+
+    def add_top(self, top: Path, changed_since_s: float, without: Collection[str] = ()) -> None:
+        """Add what has changed in a tree since this Unix time. `without` names entries at its top to leave out."""
+        self._changed_since_s = changed_since_s
+        with closed_after(os.open(top, _OPEN | os.O_DIRECTORY)) as directory:
+            self.add_tree(directory, without=without)
 
     def add_tree(self, directory: int, depth: int = 0, without: Collection[str] = ()) -> None:
         if depth > MAX_DEPTH:
@@ -118,26 +126,49 @@ class _TreeSync:
             os.close(self._open.pop())
 
 
-def sync_tree(top: Path, changed_since_s: float, parents: int = 0, without: Collection[str] = ()) -> None:
-    """Write to disk what has changed in a directory since this Unix time, and so many of the directories above.
-
-    `without` names entries at the top that are left out. Raises OSError, and FileNotFoundError if `top` is missing.
-    """
+@contextlib.contextmanager
+def _syncing(above: Path) -> Generator[_TreeSync]:
+    """After the block, all that it adds is on disk. If a tree cannot be walked, the block is left, and the whole file
+    system of `above` is synced. Raises OSError."""
     try:
-        with contextlib.closing(_TreeSync(changed_since_s)) as tree:
-            with closed_after(os.open(top, _OPEN | os.O_DIRECTORY)) as directory:
-                tree.add_tree(directory, without=without)
-            tree.add_parents(top, parents)
+        with contextlib.closing(_TreeSync()) as tree:
+            yield tree
             tree.wait()
     except OSError as error:
         if error.errno not in _NOT_WALKABLE:
             raise
-        sync_file_system(top.parent)
+        sync_file_system(above)
+
+
+def sync_tree(top: Path, changed_since_s: float, parents: int = 0) -> None:
+    """Write to disk what has changed in a directory since this Unix time, and so many of the directories above.
+
+    Raises OSError, and FileNotFoundError if `top` is missing.
+    """
+    with _syncing(top.parent) as tree:
+        tree.add_top(top, changed_since_s)
+        tree.add_parents(top, parents)
+
+
+def _sync_sandboxes(changed_since_s: Mapping[Path, float], parents: int) -> list[Path]:
+    """Like `sync_tree`, for sandboxes of one job. Returns those that exist: an empty sandbox is removed at once."""
+    found = list(changed_since_s)
+    with _syncing(found[0].parent) as tree:
+        for sandbox, since_s in changed_since_s.items():
+            # An empty stream is no more than an entry of the directory.
+            silent = [stream for stream in STREAMS if is_empty(str(sandbox), stream)]
+            try:
+                tree.add_top(sandbox, since_s, without=(*silent, *TEMPORARY.values()))
+            except FileNotFoundError:
+                found.remove(sandbox)
+        if found:
+            tree.add_parents(found[0], parents)
+    return found
 
 
 def sync_streams(sandbox: Path) -> None:
     """Write a sandbox's standard output and error to disk, with their notes and the way to them. Raises OSError."""
-    with contextlib.closing(_TreeSync(0)) as tree:
+    with contextlib.closing(_TreeSync()) as tree:
         with closed_after(os.open(sandbox, _OPEN | os.O_DIRECTORY)) as directory:
             for name in (*STREAMS, *NOTE_NAMES.values(), WARNINGS_NAME):
                 with contextlib.suppress(FileNotFoundError):  # the task may have removed or replaced it
@@ -162,6 +193,8 @@ class SyncPort:
         self._work_dir = work_dir.absolute()
         #: Directory -> its last sync, the oldest first. So a volume's old files are not synced after every task.
         self._synced: dict[Path, _Moment] = {}
+        #: The requests of each job that wait for others.
+        self._gathered: dict[FrameworkId, list[SyncFiles]] = {}
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -175,12 +208,30 @@ class SyncPort:
             self._queue_output(message)
             return
 
+        if message.volumes:  # a volume's error must not fail other tasks
+            self._begin(sender, [message])
+            return
+
+        requests = self._gathered.setdefault(message.framework_id, [])
+        requests.append(message)
+        if not message.wait_us or len(requests) >= MAX_SHARING:
+            self._begin_gathered(sender, requests)
+        elif len(requests) == 1:
+            self._outlet.call_later(message.wait_us, partial(self._begin_gathered, sender, requests))
+
+    def _begin_gathered(self, agent: Address, requests: list[SyncFiles]) -> None:
+        job = requests[0].framework_id
+        if self._gathered.get(job) is requests:  # else they have begun before their timer
+            self._begin(agent, self._gathered.pop(job))
+
+    def _begin(self, agent: Address, requests: Sequence[SyncFiles]) -> None:
         began = _Moment(time.time(), time.monotonic())
-        answer = partial(self._answer, sender, message, began)
-        self._threads.run(partial(self._sync, message), answer, message.framework_id)
+        answer = partial(self._answer, agent, requests, began)
+        self._threads.run(partial(self._sync, requests), answer, requests[0].framework_id)
 
     def close(self) -> None:
         """Drop the waiting requests, which the next agent makes again."""
+        self._gathered.clear()
         self._threads.close()
 
     def _queue_output(self, request: SyncOutput) -> None:
@@ -203,29 +254,28 @@ class SyncPort:
             return str(error)
         return ""
 
-    def _sync(self, request: SyncFiles) -> list[Path] | str:
+    def _sync(self, requests: Sequence[SyncFiles]) -> list[Path] | str:
         """Return the directories that are on disk now, or an error. Runs on a thread."""
-        synced: list[Path] = []
+        job = requests[0].framework_id
+        names = [
+            name
+            for request in requests
+            for name in (request.container_id, request.group_container or request.container_id)
+        ]
         try:
-            for container_id in {request.container_id, request.group_container or request.container_id}:
-                sandbox = Path(sandbox_of(self._work_dir, request.framework_id, container_id))
-                with contextlib.suppress(FileNotFoundError):  # an empty sandbox is removed at once
-                    self._sync_sandbox(sandbox)
-                    synced += (sandbox, sandbox.parent)
+            sandboxes = [Path(sandbox_of(self._work_dir, job, name)) for name in dict.fromkeys(names)]
+            parents = 1 if sandboxes[0].parent in self._synced else 2  # the job's own directory is new only once
+            synced = _sync_sandboxes({sandbox: self._changed_since_s(sandbox) for sandbox in sandboxes}, parents)
+            if synced:
+                synced.append(synced[0].parent)
 
-            for volume in request.volumes:
+            for volume in requests[0].volumes:
                 directory = directory_of(self._work_dir, volume)
                 sync_tree(directory, self._changed_since_s(directory))
                 synced.append(directory)
         except (InvalidInput, OSError) as error:
             return str(error)
         return synced
-
-    def _sync_sandbox(self, sandbox: Path) -> None:
-        # An empty stream is no more than an entry of the directory. The job's own directory is new only once.
-        silent = [stream for stream in STREAMS if is_empty(str(sandbox), stream)]
-        parents = 1 if sandbox.parent in self._synced else 2
-        sync_tree(sandbox, self._changed_since_s(sandbox), parents, without=(*silent, *TEMPORARY.values()))
 
     def _changed_since_s(self, directory: Path) -> float:
         last = self._synced.get(directory)
@@ -236,9 +286,11 @@ class SyncPort:
         by_present_clock_s = time.time() - (time.monotonic() - last.monotonic_s)
         return min(last.wall_s, by_present_clock_s) - LONGEST_WRITE_S
 
-    def _answer(self, agent: Address, request: SyncFiles, began: _Moment, result: list[Path] | str) -> None:
+    def _answer(self, agent: Address, requests: Sequence[SyncFiles], began: _Moment, result: list[Path] | str) -> None:
+        error = result if isinstance(result, str) else ""
+        for request in requests:
+            self._outlet.send(agent, FilesSynced(request.number, request.container_id, error))
         if isinstance(result, str):
-            self._outlet.send(agent, FilesSynced(request.number, request.container_id, result))
             return
 
         for directory in result:
@@ -246,4 +298,3 @@ class SyncPort:
             self._synced[directory] = began
         while len(self._synced) > MAX_REMEMBERED:
             del self._synced[next(iter(self._synced))]
-        self._outlet.send(agent, FilesSynced(request.number, request.container_id))

@@ -689,6 +689,8 @@ class SyncFiles(Message, frozen=True):
     group_container: ContainerId = ContainerId("")
     """The container whose sandbox has the volumes of this task's group."""
     volumes: tuple[VolumeDirectory, ...] = ()
+    wait_us: int = 0
+    """How long the request may wait for others of its job, with which it then shares the work and any error."""
 
 
 class SyncOutput(Message, frozen=True):

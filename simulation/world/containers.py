@@ -586,7 +586,7 @@ class FakeSync(BasePort):
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, SyncFiles) and principal == LOCAL:
-            self._outlet.call_later(self._survivors.file_sync_us, lambda: self._sync(sender, message))
+            self._outlet.call_later(message.wait_us + self._survivors.file_sync_us, lambda: self._sync(sender, message))
         elif isinstance(message, SyncOutput) and principal == LOCAL:
             return  # nothing waits for it, so the simulator takes the worst case: a power cut comes first
         else:

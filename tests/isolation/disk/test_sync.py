@@ -173,3 +173,36 @@ def test_a_slow_file_holds_up_no_other_task(tmp_path: Path, monkeypatch: pytest.
     is_written.set()
 
     assert answer == FilesSynced(2, TASK)
+
+
+def short_tasks(work_dir: Path, count: int) -> list[SyncFiles]:
+    """Return the requests of so many tasks with one file each. All but the last may wait for an hour."""
+    for number in range(count):
+        write(work_dir / f"sandboxes/job/t{number}/out")
+    waits_us = [3_600_000_000] * (count - 1) + [0]
+    return [
+        SyncFiles(number, JOB, ContainerId(f"t{number}"), wait_us=wait_us) for number, wait_us in enumerate(waits_us)
+    ]
+
+
+@pytest.mark.slow
+def test_tasks_that_share_a_sync_outlive_a_power_cut(disk: Path) -> None:
+    empty = SyncFiles(99, JOB, TASK, wait_us=3_600_000_000)
+
+    assert first_answer(disk, empty, *short_tasks(disk, 10)) == FilesSynced(99, TASK)
+    assert whole_after_power_cut(disk) == {f"sandboxes/job/t{number}/out" for number in range(10)}
+
+
+def test_short_tasks_share_one_thread_and_the_syncs_of_their_parents(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    threads: list[int] = []
+    monkeypatch.setattr(os, "fsync", lambda _: threads.append(threading.get_ident()))
+
+    first_answer(tmp_path, *short_tasks(tmp_path, 10))
+
+    assert threads == threads[:1] * (10 * 2 + 2)
+
+
+def test_a_request_that_finds_no_company_is_answered(tmp_path: Path) -> None:
+    assert first_answer(tmp_path, SyncFiles(1, JOB, TASK, wait_us=1_000)) == FilesSynced(1, TASK)

@@ -18,6 +18,7 @@ from ..runs.trial import ClusterShape, Trial
 from ..world.faults import BREAKDOWNS, BitRot, Clock, Copy, Crash, Pause, RandomFaults, Stall, Timed
 from ..world.plan import Chances, SeededPlan
 from . import short_work
+from .job_files import command
 
 STORM = 14
 """Number of leader changes, and of stalls, in `storm`."""
@@ -279,7 +280,8 @@ def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
     if rng := sometimes("short tasks", 0.1):  # short enough to be queued, just before a fault
         fault_us = rng.choice(timed).at_us if timed else rng.randrange(bad_us)
         at_us = max(0, fault_us - rng.randrange(SECOND_US))
-        trial = _with_steps(trial, workload.RunJob(at_us, workload.sleepers(150, 0.02, "short"), "ann"))
+        keys = {"command": command(0.02)} if rng.random() < 0.5 else {}  # these write, so they wait for the disk
+        trial = _with_steps(trial, workload.RunJob(at_us, workload.sleepers(150, 0.02, "short", **keys), "ann"))
     trial = _with_steps(trial, *short_work.draw_updates(random.Random(f"updates {trial.seed}"), trial.work, bad_us))
     if rng := sometimes("onlooker", 0.5):
         trial = _with_steps(trial, workload.LookAround(rng.randrange(bad_us)))

@@ -492,6 +492,14 @@ BUGS = {bug.name: bug for bug in (*BLIND, *SIGHTED)}
 
 OF_RESULTS = (
     Bug(
+        "handover-counts-as-success",
+        "recovery",
+        "A power cut empties the files of short tasks, which were reported as finished when their successors started.",
+        "actors.agent_parts.tasks",
+        old="        self._syncs.after_sync(ctx, run, finish)\n",
+        new='        finish(ctx, "") if run.handed_over_us else self._syncs.after_sync(ctx, run, finish)\n',
+    ),
+    Bug(
         "success-before-sync",
         "recovery",
         "A power cut empties the files of a task that was reported as finished.",

@@ -45,6 +45,16 @@ def power_goes_after_a_success() -> SimCluster:
     return sim
 
 
+def power_goes_during_a_sweep() -> SimCluster:
+    sim = hosts("cpus:1")
+    sim.play([batch(0, "sweep", 0.02, command=command(0.02), instances=100)])
+    (agent,) = sim.agents
+    sim.until(lambda: agent.survivors.launches >= 60)
+    agent.crash(machine=True)
+    agent.start()
+    return sim
+
+
 def power_goes_while_the_agent_is_down() -> SimCluster:
     sim = hosts("cpus:1")
     sim.play([batch(0, "train", 10, command=command(10))])
@@ -133,6 +143,7 @@ SCENES = {
     "dead-host-awaited-by-new-leader": host_dies_with_the_leader,
     "volume-copied-while-in-use": slow_database_moves,
     **TEAM_SCENES,
+    "handover-counts-as-success": power_goes_during_a_sweep,
     "success-before-sync": power_goes_after_a_success,
     "success-of-earlier-boot-believed": power_goes_while_the_agent_is_down,
     "sandbox-deleted-early": results_grow_old,

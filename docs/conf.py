@@ -19,7 +19,8 @@ SECTIONS = {
     "Start": ("docs/start", "install tutorial concepts comparison from-slurm from-mesos *"),
     "Run work": (
         "docs/work",
-        "commands workdir ssh batches sweeps report curves gangs mpi services configuration cron terminal page "
+        "commands workdir packages ssh batches sweeps report curves gangs mpi services configuration cron "
+        "terminal page "
         "resources gpus placement containers *",
     ),
     "Python": ("docs/python", "calls commands actors schedulers simulator *"),

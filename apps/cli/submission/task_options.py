@@ -215,7 +215,7 @@ def batch_from_options(
     ] = None,
     user: Annotated[str, Option(metavar="NAME", help="The Unix user; by default your first in `access show`.")] = "",
     package: Annotated[
-        list[str] | None, Option(metavar="NAME", help="A Python package for the task, or a requirements or lock file.")
+        list[str] | None, Option(metavar="NAME", help="A Python package, requirements file, uv.lock or pyproject.toml.")
     ] = None,
     workdir: Annotated[
         str | None, Option(metavar="DIR", help="Send this folder, without what git ignores, and start in the copy.")

@@ -10,7 +10,7 @@ import os
 import sys
 from pathlib import Path
 
-from .caches import activate, directory_of, fingerprint, hold
+from .caches import VERSION, activate, directory_of, fingerprint, hold, split_description
 
 IMAGE_WORKDIR = "MESOS_ACTOR_IMAGE_WORKDIR"
 problems: list[str] = []
@@ -27,24 +27,29 @@ def enter(module: str, sends_progress: bool = True) -> None:
         os.chdir(sandbox)
     if len(sys.argv) < 2:
         return
-    description = sys.argv.pop()
+    description, own_packages = split_description(sys.argv.pop())
     wanted = json.loads(description)
+    is_visible = all(fingerprint(path) == seen for path, seen in wanted.get("files", {}).items())
+    if not is_visible and wanted.get("version", VERSION) != VERSION:  # the agent's Python cannot read the pickles
+        wanted = {"python": wanted["version"], "digest": ""}
+        description = json.dumps(wanted)
     python = wanted["python"]
     try:
         _add_package_folders(wanted.get("records", {}))
         if "digest" in wanted:
             directory = directory_of(description)
-            if not hold(directory):
+            if hold(directory) and not own_packages:
+                python = activate(directory)
+            else:
                 from .building import build_as_executor
 
-                build_as_executor(directory, description, sends_progress)
-            python = activate(directory)
+                python = build_as_executor(directory, description, own_packages, sends_progress)
         elif is_this_interpreter(python):
             return
         elif "files" not in wanted:
             if os.spawnvp(os.P_WAIT, python, [python, "-P", "-c", "import mesos_actor"]):
                 raise OSError("it is missing, or lacks mesos-actor")
-        elif any(fingerprint(path) != seen for path, seen in wanted["files"].items()):
+        elif not is_visible:
             return
         if python != sys.executable:
             os.execvp(python, [python, "-P", "-m", module])

@@ -13,6 +13,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
@@ -27,10 +28,11 @@ from ....protocol.ids import TaskId
 from ....protocol.messages.values import Task
 from ....protocol.resources.text import size_text
 from ....runtime.session import run_executor
-from ...job_client.shell.requirements import PYLOCK, names_file, unpack_requirements
+from ...job_client.shell.mirrors import Mirror, find_mirror, hide_passwords
+from ...job_client.shell.requirements import PYLOCK, names_file, split_off_pypi, unpack_requirements
 from ..environment import BUILDING, REQUIREMENTS_FILE, Environment
-from .caches import DESCRIPTION_FILE, PACKAGE, VERSION, activate, directory_of, hold
-from .environments import describe_environment
+from .caches import DESCRIPTION_FILE, PACKAGE, VERSION, activate, directory_of, hold, split_description
+from .environments import describe_command_environment
 from .eviction import UV_CACHE, evict_environments, locked, measure_files
 
 REPORT_S = 5.0
@@ -43,6 +45,10 @@ UV_DEFAULTS = {"UV_CONCURRENT_DOWNLOADS": "4", "UV_CONCURRENT_INSTALLS": "2", "U
 """uv sizes itself by the host, and would exceed a small task's memory."""
 UV_DEFAULTS |= {"UV_SYSTEM_CERTS": "1", "UV_NATIVE_TLS": "1"}  # trust what the host trusts; the new and the old name
 UV_DEFAULTS |= {"UV_LINK_MODE": "hardlink"}  # eviction knows by the links which files are shared
+UV_DEFAULTS |= {"UV_PYTHON_DOWNLOADS": "never", "UV_PYTHON_PREFERENCE": "system"}
+EVICTION_S = 86_400
+OWN_PACKAGES = "MESOS_ACTOR_OWN_PACKAGES"
+"""The variable that tells a shared environment's Python where this task has installed the project's own packages."""
 _NO_ROOM = re.compile("No space left on device|[Qq]uota exceeded")
 
 
@@ -100,34 +106,84 @@ def _progress(step: str) -> str:
     return f"building the Python environment on {os.uname().nodename}: {step[:200]}"
 
 
-def build_as_executor(directory: Path, description: str, sends_progress: bool) -> None:
-    """`build`, while registered with the agent. Exits if the worker is no longer wanted. Raises OSError."""
-    wanted = Environment(description, requirements=Path(REQUIREMENTS_FILE).read_bytes())
-    builder = Builder(lambda tell: build(directory, wanted, tell), sends_progress)
+def build_as_executor(directory: Path, description: str, own_packages: list[str], sends_progress: bool) -> str:
+    """Build and activate an environment while registered with the agent, and return its interpreter. Exits if the
+    worker is no longer wanted. Raises OSError."""
+    requirements = Path(REQUIREMENTS_FILE).read_bytes() if json.loads(description)["digest"] else gzip.compress(b"")
+    wanted = Environment(description, requirements=requirements)
+    sandbox = Path.cwd()
+    builder = Builder(lambda tell: _prepare(directory, wanted, own_packages, sandbox, tell), sends_progress)
     variables = dict(os.environ)
     run_executor(builder)
     if not builder.is_wanted:
         sys.exit()
     os.environ.update(variables)
     builder.outcome.result()
+    return _activate_with_own_packages(directory, sandbox)
 
 
 def run_command(packages: list[str], argv: list[str]) -> None:
     """Replace this process by `argv`, with an environment of `packages` activated, or exit with a message."""
     sandbox = Path(os.environ[SANDBOX])
     try:
-        wanted = describe_environment(
+        wanted = describe_command_environment(
             [str(sandbox / package) if names_file(package) else package for package in packages]
         )
-        directory = directory_of(wanted.description)
-        if not hold(directory):
-            build(directory, wanted, lambda step: sys.stderr.write(f"{_progress(step)}\n"))
-        activate(directory)
+        description, own_packages = split_description(wanted.description)
+        shared = wanted._replace(description=description)
+        directory = directory_of(description)
+        _prepare(directory, shared, own_packages, sandbox, lambda step: sys.stderr.write(f"{_progress(step)}\n"))
+        _activate_with_own_packages(directory, sandbox)
         for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, which the command would inherit
             signal.signal(number, signal.SIG_DFL)
         os.execvp(argv[0], argv)
     except (OSError, InvalidInput) as error:
         sys.exit(f"cannot run {argv[0]} with its packages on {os.uname().nodename}: {error}")
+
+
+def _prepare(
+    directory: Path, wanted: Environment, own_packages: list[str], sandbox: Path, tell: Callable[[str], object]
+) -> None:
+    if not hold(directory):
+        build(directory, wanted, tell)
+
+    folders = []
+    for name in own_packages:
+        is_there = any(os.access(sandbox / name / file, os.R_OK) for file in ("pyproject.toml", "setup.py"))
+        if is_there and not name.startswith(".."):
+            folders.append(sandbox / name)
+        else:
+            sys.stderr.write(f"the project's package in {name!r} is not installed; send a workdir that contains it\n")
+    if folders:
+        _install_own_packages(directory, folders, _own_directory(directory, sandbox))
+
+
+def _own_directory(directory: Path, sandbox: Path) -> Path:
+    """A sidecar shares the sandbox, and may have another environment."""
+    return sandbox / f".packages-{directory.name[:8]}"
+
+
+def _install_own_packages(directory: Path, folders: list[Path], target: Path) -> None:
+    mirror = find_mirror()
+    mirror.env.setdefault("SETUPTOOLS_SCM_PRETEND_VERSION", "0+unknown")  # a workdir has no .git to take a version from
+    options = [f"--python={directory}", f"--target={target}", "--no-deps", *mirror.options]
+    options += [f"--editable={folder}" for folder in folders]
+    with locked(directory.with_name(UV_CACHE), fcntl.LOCK_SH):
+        _uv(directory, mirror, lambda _: None, "pip", "install", *options)
+
+    # Each task leaves a few files in uv's cache, and no build may come to bound that cache.
+    last_eviction = directory / "pyproject.toml"
+    if time.time() - last_eviction.stat().st_mtime > EVICTION_S:
+        last_eviction.touch()
+        evict_environments(directory.parent)
+
+
+def _activate_with_own_packages(directory: Path, sandbox: Path) -> str:
+    python = activate(directory)
+    own = _own_directory(directory, sandbox)
+    if own.exists():
+        os.environ.update({OWN_PACKAGES: str(own), "PATH": f"{own}/bin:{os.environ['PATH']}"})
+    return python
 
 
 def build(directory: Path, wanted: Environment, tell: Callable[[str], object]) -> None:
@@ -187,55 +243,77 @@ def _telling_progress(uv_cache: Path, tell: Callable[[str], object]) -> Iterator
 
 
 def _install(directory: Path, wanted: Environment, tell: Callable[[str], object]) -> None:
-    python = json.loads(wanted.description)["python"]
+    description = json.loads(wanted.description)
     text = gzip.decompress(wanted.requirements).decode()
     scratch = directory / "scratch"
     ours = directory / "worker-packages"
     scratch.mkdir(parents=True)
     ours.mkdir()
     # This ends uv's search for settings, which would go on to directories that anybody can write, such as /var/tmp.
-    (scratch / "pyproject.toml").write_text("[tool.uv.workspace]\n")
-    base = sys.executable if python == VERSION else python
-    _uv(scratch, tell, "venv", "--quiet", "--no-project", "--allow-existing", f"--python={base}", str(directory))
+    (directory / "pyproject.toml").write_text("[tool.uv.workspace]\n")
+    mirror = find_mirror(text)
+    _create_venv(directory, description["python"], mirror, tell)
 
     def install(name: str, *options: str) -> None:
-        _uv(scratch, tell, "pip", "install", f"--python={directory}", "-r", name, *options)
+        options += (f"--python={directory}", *mirror.options)
+        _uv(directory, mirror, tell, "pip", "install", "-r", f"scratch/{name}", *options)
 
     if text.startswith(PYLOCK):
-        (scratch / "pylock.toml").write_text(text)
+        pylock, public = split_off_pypi(text) if mirror.replaces_pypi else (text, "")
+        (scratch / "pylock.toml").write_text(pylock)
         install("pylock.toml")
+        if public:
+            install(unpack_requirements(public, scratch), "--require-hashes", "--no-deps")
     elif re.search(r"(?m)^[^#\n]*--hash", text):
         install(unpack_requirements(text, scratch), "--require-hashes")
     else:  # a package that depends on mesos-actor must not fetch it from an index either
         (scratch / "overrides.txt").write_text("mesos-actor; sys_platform == 'never'")
-        install(unpack_requirements(text, scratch), "--overrides=overrides.txt")
+        install(unpack_requirements(text, scratch), "--overrides=scratch/overrides.txt")
     packages = next(directory.glob("lib/*/site-packages"))
     if packages.parent.name == f"python{VERSION}":
         for spec in filter(None, map(find_spec, NEEDED.values())):
             (ours / spec.name).symlink_to(Path(str(spec.origin)).parent)
-    else:  # the agent's compiled modules do not fit
+    elif not description.get("is_for_commands"):  # the agent's compiled modules do not fit
+        missing = [name for name, module in NEEDED.items() if not (packages / module).exists()]
         sources = re.findall(r"(?m)^-(?![rc]|-require|-constraint).*", text)
-        (scratch / "ours.txt").write_text("\n".join([*sources, *(f"{name}=={version(name)}" for name in NEEDED)]))
+        (scratch / "ours.txt").write_text("\n".join([*sources, *(f"{name}=={version(name)}" for name in missing)]))
         install("ours.txt", f"--target={ours}")
     (ours / PACKAGE.name).symlink_to(PACKAGE)
     # Each interpreter locks its environment, since it may outlive the process that holds it for the task.
     lock = f"import fcntl, os; fcntl.flock(os.open({str(directory / DESCRIPTION_FILE)!a}, os.O_RDONLY), fcntl.LOCK_SH)"
-    (packages / "mesos-actor.pth").write_text(f"{ours}\n{lock}\n")
+    own = f"import os, site; {OWN_PACKAGES!r} in os.environ and site.addsitedir(os.environ[{OWN_PACKAGES!r}])"
+    (packages / "mesos-actor.pth").write_text(f"{ours}\n{lock}\n{own}\n")
     shutil.rmtree(scratch)
 
 
-def _uv(scratch: Path, tell: Callable[[str], object], *arguments: str) -> None:
+def _create_venv(directory: Path, python: str, mirror: Mirror, tell: Callable[[str], object]) -> None:
+    base = sys.executable if python == VERSION else python
+    pyenv = sorted(Path(os.environ.get("HOME", "/")).glob(".pyenv/versions/*/bin"))
+    folders = [Path(sys.executable).parent, *os.get_exec_path(), *pyenv]
+    mirror = mirror._replace(env=mirror.env | {"PATH": ":".join(map(str, folders))})
+    options = ["--quiet", "--no-project", "--allow-existing", f"--python={base}"]
+    try:
+        _uv(directory, mirror, tell, "venv", *options, str(directory))
+    except OSError as error:
+        if "No interpreter found" not in str(error):
+            raise
+        raise OSError(
+            f"this host has no Python {python}; use its Python {VERSION}, put yours on the agent's PATH, or let uv "
+            'download it with UV_PYTHON_DOWNLOADS = "automatic" under [agent.env]'
+        ) from None
+
+
+def _uv(directory: Path, mirror: Mirror, tell: Callable[[str], object], *arguments: str) -> None:
     from uv import find_uv_bin
 
     # The cache lies beside the environments, because hard links do not cross file systems.
-    command = [find_uv_bin(), f"--cache-dir={scratch.parent.with_name(UV_CACHE)}", "--no-python-downloads", *arguments]
-    pythons = sorted(Path(os.environ.get("HOME", "/")).glob(".pyenv/versions/*/bin"))
-    env = {**UV_DEFAULTS, **os.environ, "PATH": ":".join([*os.get_exec_path(), *map(str, pythons)])}
+    command = [find_uv_bin(), f"--cache-dir={directory.with_name(UV_CACHE)}", *arguments]
+    env = UV_DEFAULTS | mirror.env
     said: deque[str] = deque(maxlen=30)
     with subprocess.Popen(
-        command, cwd=scratch, env=env, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, errors="replace"
+        command, cwd=directory, env=env, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, errors="replace"
     ) as process:
-        for line in map(str.strip, process.stderr or ()):
+        for line in (hide_passwords(raw.strip()) for raw in process.stderr or ()):
             if line.startswith(("Resolved ", "Download", "Building ", "Built ", "Prepared ")):
                 tell(line)
             elif not line.startswith(("Using ", "warning: ", "sha256:")):

@@ -16,7 +16,8 @@ DESCRIPTION_FILE = "mesos-actor.json"
 
 
 def activate(directory: Path) -> str:
-    """Put the programs of an environment first on PATH, and return its interpreter."""
+    """Put the programs of an environment first on PATH, and return its interpreter. Raises OSError."""
+    (directory / "bin/python").stat()  # another host may have built the environment while this one waited
     os.environ.update(VIRTUAL_ENV=str(directory), PATH=":".join([f"{directory}/bin", *os.get_exec_path()]))
     return f"{directory}/bin/python"
 
@@ -44,15 +45,28 @@ def cache_directory(kind: str) -> Path:
     return cache
 
 
+def split_description(description: str) -> tuple[str, list[str]]:
+    """Return what describes the shared environment, and the folders of the packages that each task installs itself."""
+    shared = json.loads(description)
+    own_packages = shared.pop("own_packages", [])
+    return json.dumps(shared), own_packages
+
+
 def directory_of(description: str) -> Path:
     """Return the place of an environment in this user's cache. Raises OSError."""
     cache = cache_directory("environments")
     found = cache.lstat()
     if found.st_uid != os.getuid() or found.st_mode & 0o022:
         raise PermissionError(f"other users can change {cache}, so remove it")
-    settings = sorted(item for item in os.environ.items() if item[0].startswith("UV_"))
+    settings = sorted(item for item in os.environ.items() if item[0].startswith(("UV_", "PIP_")))
     key = [description, settings, os.uname().machine, sys.executable, sys.version, str(PACKAGE), fingerprint(__file__)]
-    return cache / hashlib.sha256(json.dumps(key).encode()).hexdigest()[:32]
+    while True:
+        directory = cache / hashlib.sha256(json.dumps(key).encode()).hexdigest()[:32]
+        python = directory / "bin/python"
+        if os.access(python, os.X_OK) or not python.is_symlink():
+            return directory
+        # The interpreter is gone, or is on another host that shares this home. PATH would lead to some other Python.
+        key.append("next")
 
 
 def hold(directory: Path) -> bool:

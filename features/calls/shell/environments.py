@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ....protocol.errors import InvalidInput
-from ...job_client.shell.requirements import requirements_of
+from ...job_client.shell.requirements import OURS, Requirements, requirements_of
 from ..environment import REQUIREMENTS_FILE, Environment
 from .caches import DESCRIPTION_FILE, VERSION, fingerprint
 from .modules import target_records
@@ -25,9 +25,10 @@ MAX_REQUIREMENTS_BYTES = 900_000
 
 
 def describe_environment(
-    packages: Sequence[str] | None, python: str | Path | None = None, image: str = ""
+    packages: Sequence[str] | None, python: str | Path | None = None, image: str = "", workdir: str = ""
 ) -> Environment:
-    """Return the workers' environment; by default the program's own. Raises InvalidInput."""
+    """Return the workers' environment; by default the program's own. `workdir` is the local folder that the
+    workers get. Raises InvalidInput."""
     is_list = isinstance(packages, list) and all(isinstance(item, str) for item in packages)
     if packages is not None and not is_list:
         raise InvalidInput(f"packages: needs a list of texts, as in job files; write packages=[{str(packages)!r}]")
@@ -36,19 +37,42 @@ def describe_environment(
             raise InvalidInput("packages: cannot be added to an image; install them in the image")
         return Environment(str(python or "python3"), image)
     if packages is not None:
-        text = requirements_of(packages).encode()
-        packed = gzip.compress(text, mtime=0)
-        if len(packed) > MAX_REQUIREMENTS_BYTES:
-            raise InvalidInput(f"packages: over {MAX_REQUIREMENTS_BYTES} bytes when compressed; lock fewer platforms")
-        wanted = {"python": str(python or VERSION), "digest": hashlib.sha256(text).hexdigest()}
-        return Environment(json.dumps(wanted), requirements=packed)
+        if any(item.startswith("--python") for item in packages):
+            raise InvalidInput("packages: workers need this program's version of Python; name a path with python=")
+        wanted = requirements_of(packages, Path(workdir))
+        own_packages = wanted.own_packages if workdir else ()  # the program's modules travel with the calls anyway
+        return _describe_build(Requirements(wanted.text, str(python or VERSION), own_packages), is_for_workers=True)
     if python is not None:
         return Environment(json.dumps({"python": str(python)}))
     if (built := Path(sys.prefix, DESCRIPTION_FILE)).exists():  # other hosts can build this environment too
-        return Environment(built.read_text(), requirements=built.with_name(REQUIREMENTS_FILE).read_bytes())
+        description = json.loads(built.read_text())
+        if description.pop("is_for_commands", False):  # which may have asked for a range of versions
+            description["python"] = VERSION
+        return Environment(json.dumps(description), requirements=built.with_name(REQUIREMENTS_FILE).read_bytes())
     files = {path: fingerprint(path) for path in (sys.executable, __file__)}
     records = {str(path): fingerprint(str(path)) for path in target_records()}
-    return Environment(json.dumps({"python": sys.executable, "files": files, "records": records}))
+    return Environment(json.dumps({"python": sys.executable, "version": VERSION, "files": files, "records": records}))
+
+
+def describe_command_environment(packages: list[str]) -> Environment:
+    """Return the environment of a command on this host. Raises InvalidInput."""
+    wanted = requirements_of(packages)
+    python = wanted.python or VERSION
+    is_for_workers = python == VERSION or any(map(OURS.match, packages))
+    return _describe_build(wanted._replace(python=python), is_for_workers)
+
+
+def _describe_build(wanted: Requirements, is_for_workers: bool) -> Environment:
+    text = wanted.text.encode()
+    packed = gzip.compress(text, mtime=0)
+    if len(packed) > MAX_REQUIREMENTS_BYTES:
+        raise InvalidInput(f"packages: over {MAX_REQUIREMENTS_BYTES} bytes when compressed; lock fewer platforms")
+    description: dict[str, object] = {"python": wanted.python, "digest": hashlib.sha256(text).hexdigest()}
+    if not is_for_workers:
+        description["is_for_commands"] = True
+    if wanted.own_packages:
+        description["own_packages"] = wanted.own_packages
+    return Environment(json.dumps(description), requirements=packed)
 
 
 def working_directory(task: TaskSpec) -> bytes:

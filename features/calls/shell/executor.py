@@ -154,7 +154,8 @@ class ClusterExecutor(Executor):
         if task.workdir and (Path(given["workdir"], BEGUN).exists() or Path(given["workdir"], RESULTS).is_file()):
             raise InvalidInput(f"workdir: a worker needs the file names {BEGUN!r} and {RESULTS!r}; rename your file")
         surroundings = surroundings_of(task)
-        command = describe_environment(packages, python, surroundings.image).command(WORKER_MODULE, surroundings)
+        wanted = describe_environment(packages, python, surroundings.image, given.get("workdir", ""))
+        command = wanted.command(WORKER_MODULE, surroundings)
         if first_call and first_call.needs_credential:
             command = msgspec.structs.replace(command, credential=True)
 

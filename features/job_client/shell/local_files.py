@@ -34,12 +34,13 @@ _BUNDLE_NAME = re.compile(r"(requirements|pylock)\.[0-9a-f]{8}\.(txt|toml)")
 """The file that `_carried_packages` makes."""
 
 
-def with_local_files(spec: Any, where: str = "") -> Any:
+def with_local_files(spec: Any, where: str = "", workdir: str = "") -> Any:
     """Return a parsed, unvalidated batch or service spec with its relative `uris` embedded as `files` and its output
     paths made absolute. Raises InvalidInput if a file is unreadable or too large; with `where` (`.` for the top),
-    its text begins with the whole key."""
+    its text begins with the whole key. `workdir` is the one that a sidecar inherits."""
     if not isinstance(spec, Mapping):
         return spec
+    workdir = str(spec.get("workdir", workdir))
     try:
         done = with_configuration(dict(spec))
         volume_keys, renamed_files = _sent_volumes(done)
@@ -51,13 +52,14 @@ def with_local_files(spec: Any, where: str = "") -> Any:
             carried["files"] = [*done.get("files", []), *files]
         done |= _absolute_outputs(done, items) | carried
         if packages := _texts(done, "packages"):
-            done |= _carried_packages(packages, done.get("files", []))
+            done |= _carried_packages(packages, done.get("files", []), workdir)
     except InvalidInput as error:
         raise InvalidInput(f"{where[1:]}{error}") from None
     for key in ("service", "task", "init", "sidecar"):
         if isinstance(tables := done.get(key), list):
             done[key] = [
-                with_local_files(table, where and f"{where}{key}[{number}].") for number, table in enumerate(tables)
+                with_local_files(table, where and f"{where}{key}[{number}].", workdir)
+                for number, table in enumerate(tables)
             ]
     return done
 
@@ -161,7 +163,7 @@ def _carried(uris: list[str], items: list[dict[str, str]]) -> dict[str, Any]:
     return keys
 
 
-def _carried_packages(packages: list[str], files: list[Any]) -> dict[str, Any]:
+def _carried_packages(packages: list[str], files: list[Any], workdir: str = "") -> dict[str, Any]:
     """Return the keys that hold `packages` as one file, if they name local files."""
     from .requirements import PYLOCK, names_file, requirements_of
 
@@ -170,11 +172,12 @@ def _carried_packages(packages: list[str], files: list[Any]) -> dict[str, Any]:
         names_file(package) and _is_local(package) and package not in sent for package in packages
     ):
         return {}
-    text = requirements_of(packages)
-    content = inline_keys(text.encode())
-    digest = content["sha256"][:8]
-    name = f"pylock.{digest}.toml" if text.startswith(PYLOCK) else f"requirements.{digest}.txt"
-    return {"packages": [name], "files": [*files, {"name": name, "sources": packages, **content}]}
+    # A workdir that was sent earlier has only its name on the masters.
+    wanted = requirements_of(packages, Path(workdir) if os.access(workdir, os.F_OK) else Path())
+    content = inline_keys(wanted.text.encode())
+    digest = hashlib.sha256((wanted.text + wanted.python).encode()).hexdigest()[:8]
+    name = f"pylock.{digest}.toml" if wanted.text.startswith(PYLOCK) else f"requirements.{digest}.txt"
+    return {"packages": wanted.to_packages(name), "files": [*files, {"name": name, "sources": packages, **content}]}
 
 
 def _check_names(uris: list[str]) -> None:
@@ -221,7 +224,7 @@ def has_changed(file: Mapping[str, Any], sources: list[str], folder: Path) -> bo
     paths = [path for path in map(Path, sources) if path.resolve().is_relative_to(folder.resolve())]
     if _BUNDLE_NAME.fullmatch(file["name"]):
         if any(names_file(path.name) and path.exists() for path in paths):
-            return _carried_packages(sources, []).get("packages") != [file["name"]]
+            return file["name"] not in _carried_packages(sources, []).get("packages", ())
         return False
 
     paths.append(folder / file["name"])

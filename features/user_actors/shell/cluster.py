@@ -96,9 +96,11 @@ class Cluster(ThreadedCluster):
 
         self._python = python
         self._packages = given.pop("packages", None)  # a worker builds its environment itself
+        self._workdir = given.get("workdir", "")
         self._job = ProgramJob(self._connection, ACTORS, given, self._log)
         self._admitted_s = time.time()
-        self._environment = describe_environment(self._packages, python, surroundings_of(self._job.spec.task[0]).image)
+        image = surroundings_of(self._job.spec.task[0]).image
+        self._environment = describe_environment(self._packages, python, image, self._workdir)
         self._failover_timeout_s = self._job.failover_timeout_s
 
         self._watchdog = Watchdog(Connection(named, key_dir, insecure), self._log)
@@ -152,7 +154,7 @@ class Cluster(ThreadedCluster):
         image = task.to_command().image
         if packages == self._packages and image == self._environment.image:
             return task, self._environment
-        return task, describe_environment(packages, self._python, image)
+        return task, describe_environment(packages, self._python, image, self._workdir)
 
     def _pack(self, kind: type[Actor], task: TaskSpec) -> Packed:
         from .packing import pack  # a program that only calls actors needs no pickler

@@ -14,7 +14,7 @@ import pytest
 
 from mesos_actor.features.calls.shell.caches import directory_of
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
-from tests.features.calls.shell.wheels import write_wheel
+from tests.features.calls.shell.wheels import write_project, write_wheel
 
 CALL = """
 import json, sys, mesos_actor
@@ -53,6 +53,20 @@ with mesos_actor.ClusterExecutor(**rights) as pool:
     print(pool.submit(look).result())
 with mesos_actor.Cluster() as cluster:
     print(cluster.spawn(Model, name="model", detached=True, **rights).ask("look").result())
+"""
+PROJECT = """
+import subprocess, sys, mesos_actor
+keys = dict(workdir="lab", packages=["lab/pyproject.toml", "--extra fast"], env={"XDG_CACHE_HOME": sys.argv[1]})
+class Trainer(mesos_actor.Actor):
+    def train(self) -> str:
+        return subprocess.getoutput("train")
+with mesos_actor.ClusterExecutor(**keys) as pool:
+    print(pool.submit(subprocess.getoutput, "train").result(120))
+with mesos_actor.Cluster(namespace="project", **keys) as cluster:
+    print(cluster.spawn(Trainer, restart="temporary").ask("train").result(), flush=True)
+options = ["--workdir=lab", "--package=lab/pyproject.toml", "--package=--extra=fast"]
+options += [f"--env=XDG_CACHE_HOME={sys.argv[1]}"]
+subprocess.run([sys.executable, "-m", "mesos_actor", "run", *options, "--", "train"])
 """
 LATER = """
 import mesos_actor
@@ -113,6 +127,12 @@ def test_a_command_gets_the_packages_of_a_file(shared: Cluster, tmp_path: Path, 
     command = ("python", "-c", "import solver; print(solver.ANSWER)")
     done = ran(shared, tmp_path, sys.executable, "-m", "mesos_actor", "run", *options, "--", *command)
     assert done.stdout == "42\n", done.stderr
+
+
+def test_calls_actors_and_commands_have_the_programs_of_a_project(shared: Cluster, tmp_path: Path) -> None:
+    write_project(tmp_path / "lab")
+    done = ran(shared, tmp_path, sys.executable, "-c", PROJECT, tmp_path)
+    assert done.stdout.splitlines() == ["trained with solver"] * 3, done.stderr
 
 
 def test_calls_and_actors_get_the_same_code_and_rights(bare: Cluster, tmp_path: Path) -> None:

@@ -97,7 +97,7 @@ def test_included_files_travel_to_the_host(tmp_path: Path, line: str) -> None:
     Path("needs").mkdir()
     Path("needs/all.txt").write_text(f"{line}\n--no-index\n-f ..\nsolver  # without --hash")
     Path("needs/pins.txt").write_text("solver<2\r\n", encoding="utf-16")
-    Path("carried.txt").write_text(requirements_of(["needs/all.txt"]))
+    Path("carried.txt").write_text(requirements_of(["needs/all.txt"]).text)
     for file in Path("needs").iterdir():
         file.unlink()
 
@@ -148,7 +148,7 @@ def test_a_build_tells_its_progress_while_uv_is_silent(monkeypatch: pytest.Monke
 
 
 def test_same_pins_what_is_installed() -> None:
-    assert f"pytest=={pytest.__version__}" in requirements_of(["same"]).split()
+    assert f"pytest=={pytest.__version__}" in requirements_of(["same"]).text.split()
 
 
 @pytest.mark.parametrize("packages", ["numpy", ["loop.txt"], ["-r other.lock"], ["-e ."], ["uv.lock", "numpy"]])

@@ -19,10 +19,11 @@ STORED = "records or launchers of 0.5.0 have only the text, which therefore must
 CODE = "the value is a code, and no sentence"
 EXCEPTIONS = {
     "actors/agent.py": (1, WORDING),
-    "features/calls/shell/building.py": (1, FOREIGN),
+    "features/calls/shell/building.py": (2, FOREIGN),
     "features/commands/reads.py": (1, CODE),
     "features/history/shell/port.py": (1, FOREIGN),
     "features/job_client/shell/job_file.py": (2, FOREIGN),
+    "features/job_client/shell/local_files.py": (1, "the text is the content of a lock file"),
     "features/jobs/batch/attempts.py": (2, STORED),
     "features/jobs/report/builder.py": (1, STORED),
     "features/jobs/report/sums.py": (1, STORED),

@@ -96,7 +96,16 @@ def plan_shortcut(command: Command, env: Mapping[str, str], hostname: str) -> Sh
         if sum(job.request.layout) > 1 and not _look_up(hostname).is_set():
             return None  # `node.enter_job` may have to give the tasks an address by which they find each other
         return _plan(job, _read_passed(env[PACKED]), env, carried.data or b"", _ids_of(command.user))
-    except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError, MesosActorError):
+    except (
+        ValueError,
+        TypeError,
+        LookupError,
+        AttributeError,
+        ArithmeticError,
+        RecursionError,
+        MesosActorError,
+        msgspec.DecodeError,
+    ):
         return None
 
 

@@ -63,7 +63,7 @@ class _Program(TyperGroup):
 
         if incomplete.startswith("-"):
             return super().shell_complete(ctx, incomplete)
-        return complete_command(incomplete)
+        return complete_command({name: entry.summary for name, entry in COMMANDS.items()}, incomplete)
 
 
 class _Subcommands(TyperGroup):

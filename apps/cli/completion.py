@@ -18,7 +18,6 @@ from typer.core import TyperGroup
 from ...protocol.errors import MesosActorError
 from ...runtime.connection import Connection
 from ..terminal.table import RowT
-from .commands import COMMANDS
 from .options import COMPLETE_VARIABLE
 
 if TYPE_CHECKING or BadParameter.__module__.startswith("typer."):
@@ -94,9 +93,9 @@ def complete_line(program: TyperGroup) -> None:
     program.main([], prog_name="mesos-actor", complete_var=COMPLETE_VARIABLE)
 
 
-def complete_command(begun: str) -> list[CompletionItem]:
+def complete_command(summaries: dict[str, str], begun: str) -> list[CompletionItem]:
     """Return the commands whose names start with `begun`."""
-    return [CompletionItem(name, help=entry.summary) for name, entry in COMMANDS.items() if name.startswith(begun)]
+    return [CompletionItem(name, help=summary) for name, summary in summaries.items() if name.startswith(begun)]
 
 
 def typed_command() -> str:

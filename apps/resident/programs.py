@@ -38,7 +38,10 @@ def _build_commands() -> None:
     context = Context(program, **program.context_settings)
     program.get_params(context)
     for name in SERVED["mesos-actor"]:
-        program.commands[name].get_params(context)
+        for parameter in program.commands[name].get_params(context):
+            # Newer releases of Typer import pydantic and build a validator at a parameter's first use.
+            if build_validator := getattr(parameter, "get_runtime_param", None):
+                build_validator()
 
 
 def _import_late_modules() -> None:

@@ -9,8 +9,7 @@ import re
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
-
-from tests.structure.test_lock import REQUIRED
+from importlib.metadata import requires
 
 LIBRARIES = (
     *("apache-airflow", "dagster", "dbt-core", "docling", "gradio", "lightning", "mlflow"),
@@ -29,9 +28,9 @@ def resolve(requirements: list[str], *options: str) -> dict[str, str]:
 
 
 def main() -> None:
-    ours = list(map(str, REQUIRED))
+    ours = [line for line in requires("mesos-actor") or () if "extra ==" not in line]
     year_ago = f"--exclude-newer={datetime.now(UTC) - timedelta(days=365):%F}"
-    resolve([str(wanted) for wanted in REQUIRED if "==" not in str(wanted.specifier)], year_ago)
+    resolve([line for line in ours if ">=" in line], year_ago)
 
     for library in LIBRARIES:
         newest = resolve([library])[library]

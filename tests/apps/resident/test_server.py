@@ -131,6 +131,22 @@ def test_loading_learns_nothing_that_differs_between_commands() -> None:
     assert said == "threads: 1 descriptors: 3\n"
 
 
+PARSE_AFTER_LOADING = """
+import sys
+from mesos_actor.apps.resident import programs
+programs.load()
+from mesos_actor.apps.cli.app import command_tree
+before = set(sys.modules)
+command_tree().commands["status"].make_context("status", ["--timeout", "1s"])
+print(*set(sys.modules) - before)
+"""
+
+
+def test_typer_imports_nothing_more_in_a_worker() -> None:
+    """Not marked as slow, because only the quick tests also run with the newest Typer."""
+    assert subprocess.check_output([sys.executable, "-c", PARSE_AFTER_LOADING], text=True).split() == []
+
+
 @pytest.mark.parametrize(
     ("files", "may_start", "may_stay"),
     [

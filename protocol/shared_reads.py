@@ -7,7 +7,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from .flow import MIN_PIECE_BYTES, PIECE_BYTES
-from .messages.containers import FileData, ReadFile, WholeFile
+from .messages.containers import FileData, ReadFile
 
 
 def with_others(request: ReadFile, answer: FileData, read: Callable[[ReadFile], FileData | None]) -> FileData:
@@ -27,14 +27,16 @@ def with_others(request: ReadFile, answer: FileData, read: Callable[[ReadFile], 
 def read_whole_files(request: ReadFile, read: Callable[[ReadFile], FileData]) -> FileData:
     """Answer `request.whole_files`. A file is left out unless its content and its mode are all that there is to say."""
     room_bytes = min(request.length_bytes, PIECE_BYTES)
-    files: list[WholeFile | None] = []
+    contents: list[bytes | None] = []
+    modes = []
     for place in request.whole_files:
         piece = read(
             ReadFile(place.container_id, request.framework_id, place.path, 0, min(room_bytes, MIN_PIECE_BYTES))
         )
+        modes.append(piece.mode)
         if piece.error or piece.direct or piece.warning or not piece.mode or len(piece.data) != piece.size_bytes:
-            files.append(None)
+            contents.append(None)
         else:
             room_bytes -= len(piece.data)
-            files.append(WholeFile(piece.data, piece.mode))
-    return FileData(request.operation_id, 0, 0, whole_files=tuple(files))
+            contents.append(piece.data)
+    return FileData(request.operation_id, 0, 0, others=tuple(contents), other_modes=tuple(modes))

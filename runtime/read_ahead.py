@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from ..protocol.ids import Address, ContainerId, FrameworkId
 from ..protocol.messages.bounds import MAX_ID_CHARS
-from ..protocol.messages.containers import MAX_OTHERS, FileData, ReadFile, SandboxPath, WholeFile
+from ..protocol.messages.containers import MAX_OTHERS, FileData, ReadFile, SandboxPath
 from .client import Client, new_id
 from .fan_out import OUT_OF_TURN_BYTES, TASKS_AT_ONCE, crowding_s, fan_out
 from .progress import activity
@@ -27,6 +27,14 @@ Item = TypeVar("Item")
 
 TASKS_PER_ROUND = 2_000
 """Bounds the memory for what is read ahead."""
+
+
+class WholeFile(NamedTuple):
+    """A small file's content, and its mode as in stat(2)."""
+
+    data: bytes
+    mode: int
+
 
 _files: ContextVar[Mapping[SandboxPath, WholeFile]] = ContextVar("files")
 
@@ -56,8 +64,9 @@ async def fan_out_reads(
         if answer is None:
             silent.add(agent)
         elif isinstance(answer, FileData):
-            pairs = zip(request.whole_files, answer.whole_files, strict=False)
-            files.update((place, file) for place, file in pairs if file is not None)
+            for place, data, mode in zip(request.whole_files, answer.others, answer.other_modes, strict=False):
+                if data is not None:
+                    files[place] = WholeFile(data, mode)
 
     async def work_on(item: Item) -> None:
         nonlocal done

@@ -371,13 +371,6 @@ class SandboxPath(Value, frozen=True):
     path: Id[str]
 
 
-class WholeFile(Value, frozen=True):
-    """A small file's content, and its mode as in stat(2)."""
-
-    data: Data
-    mode: int
-
-
 class ReadFile(Message, frozen=True):
     """Read part of a file in a container's sandbox. `path` is relative to the sandbox (`stdout`, `stderr`, `out/x`) and
     must not leave it. Answer: FileData."""
@@ -472,8 +465,8 @@ class FileData(Message, frozen=True):
     """For `stdout` and `stderr`: what the task's host warns of, such as a missing home directory."""
     mode: int = 0
     """The file's mode as in stat(2); 0 if that is not known."""
-    whole_files: Few[WholeFile | None] = ()
-    """Like `others`, for `ReadFile.whole_files`."""
+    other_modes: Few[int] = ()
+    """For `ReadFile.whole_files`, whose contents are in `others`: the mode of each."""
 
 
 STREAMS = ("stdout", "stderr")

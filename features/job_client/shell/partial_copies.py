@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ....protocol.errors import MesosActorError
-from ....protocol.messages.containers import FileData, ReadFile, WholeFile
+from ....protocol.messages.containers import FileData, ReadFile
+from ....runtime.read_ahead import WholeFile
 
 PREFIX = ".mesos-actor-"
 _FLAGS = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK

@@ -31,6 +31,7 @@ from tests.simulation.checks.sharing_scene import outcome, submit
 
 SLOT = Resources.of(cpus=1, mem=32)
 SHORT = "sleep 0.01"
+WRITES = "echo result; sleep 0.02"
 
 
 def array(*commands: str, last: int = 29) -> Launch:
@@ -270,3 +271,10 @@ def test_planted_bug_an_array_goes_on_after_a_failure(monkeypatch: pytest.Monkey
 
     with pytest.raises(InvariantViolation, match="queued-tasks-take-turns"):
         ends(*begun(array("false", SHORT))[:2])
+
+
+def test_instances_that_wait_for_the_disk_still_share_their_messages() -> None:
+    sim, owner, seen = begun(array(WRITES, WRITES))
+
+    assert ends(sim, owner) == {"FINISHED": 30}
+    assert sum(len(report.ends) for report in seen if isinstance(report, ArrayFinished)) >= 18

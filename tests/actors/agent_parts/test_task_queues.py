@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Any
 from unittest.mock import patch
 
@@ -16,7 +17,7 @@ from mesos_actor.actors.agent_parts.task_queues import TaskQueues
 from mesos_actor.actors.leader_state.entries import TaskEntry
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.containers import FilesSynced, LaunchContainer
 from mesos_actor.protocol.messages.records import TaskRecord
 from mesos_actor.protocol.messages.values import Command, Offer, Task
 from mesos_actor.protocol.resources.bundle import Resources
@@ -26,16 +27,19 @@ from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.protocol.validation.task_queue import MAX_QUEUED, queue_error
 from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world import containers
 from mesos_actor.simulation.world.kernel import WorldSettings
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Run
 from tests.actors.scheduling.quotas import quota
+from tests.features.history.old_cluster import store_of
 from tests.features.mesos_api.agent.http_scene import Owner, on_executor
 from tests.simulation.checks.sharing_scene import outcome, set_quotas, submit
 from tests.simulation.cluster.competing_teams import among_teams
 
 WHOLE = Resources.of(cpus=1, mem=64)
 SHORT = "sleep 0.01"
+WRITES = "echo result; sleep 0.02"
 
 
 class Killer(Owner):
@@ -371,3 +375,52 @@ def test_a_sync_that_hangs_does_not_keep_a_restarted_agent_from_registering() ->
     assert not machine.actor.registration.connected
     sim.run(2)
     assert machine.actor.registration.connected
+
+
+def on_slow_disk(tasks: list[Task], sync_s: float) -> tuple[SimCluster, Killer]:
+    sim, owner = begun(tasks, master={"history_max_age_ms": 1 << 30})
+    sim.agents[0].survivors.file_sync_us = int(sync_s * 1e6)
+    return sim, owner
+
+
+def test_a_slow_disk_delays_the_successes_and_not_the_starts() -> None:
+    sim, owner = on_slow_disk(queue(*[WRITES] * 10), sync_s=2)
+
+    assert ends(sim, owner, 1.5) == ["RUNNING"] * 10
+    assert sim.in_use() == WHOLE
+    assert ends(sim, owner, 20) == ["FINISHED"] * 10
+    assert not sim.in_use()
+
+    charged = sorted((task.launched_us, task.ended_us) for task in store_of(sim).ended_tasks(after=0))
+    assert len(charged) == 10
+    assert all(ended_us <= launched_us for (_, ended_us), (launched_us, _) in pairwise(charged))
+
+
+def test_a_task_that_depends_on_a_success_waits_for_the_disk() -> None:
+    first, second = queue(WRITES, WRITES)
+    sim, owner = on_slow_disk([first, replace(second, queued_after=TaskId("t0"))], sync_s=0.6)
+
+    assert ends(sim, owner, 0.5) == ["RUNNING"]
+    assert ends(sim, owner) == ["FINISHED", "FINISHED"]
+
+
+@pytest.mark.parametrize("restarts_agent", [False, True])
+def test_a_new_leader_counts_the_slot_once(restarts_agent: bool) -> None:
+    sim, owner = on_slow_disk(queue(WRITES, WRITES, "sleep 999"), sync_s=1 if restarts_agent else 30)
+    sim.run(0.5)
+    for machine in (sim.master, sim.agents[0])[: 1 + restarts_agent]:
+        machine.crash()
+        machine.start()
+
+    sim.run(20)
+    assert sim.in_use() == WHOLE
+    assert ends(sim, owner, 20) == ["FINISHED", "FINISHED", "RUNNING"]
+    assert sim.in_use() == WHOLE
+
+
+def test_a_failed_sync_ends_the_queue(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(containers, "FilesSynced", lambda number, name: FilesSynced(number, name, "I/O error"))
+    sim, owner = begun(queue(WRITES, "sleep 0.3", WRITES))
+
+    assert ends(sim, owner) == ["FAILED", "FINISHED", "DROPPED"]
+    assert not sim.in_use()

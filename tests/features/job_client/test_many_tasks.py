@@ -24,9 +24,9 @@ from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.protocol.shared_reads import read_whole_files
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.fan_out import OUT_OF_TURN_BYTES, TASKS_AT_ONCE
-from tests.features.job_client.test_output_files import task
 
 HOSTS = 3
+FINISHED = {"framework_id": "f", "state": "FINISHED", "reason": "", "hostname": "h", "launched_us": 1, "updated_us": 2}
 COMMANDS = ("logs", "copy", "wait")
 
 
@@ -47,7 +47,7 @@ class Sweep(Client):
     def run(self, count: int, size_bytes: int) -> None:
         for index in range(count):
             where = {"container_id": str(index), "agent_address": f"tcp://h{index % HOSTS}:1/agent"}
-            self.tasks.append(task(f"t.{index}") | where)
+            self.tasks.append(FINISHED | where | {"task_id": f"t.{index}", "agent_id": f"a{index % HOSTS}"})
             self.texts.append(f"{index:099}\n" * (size_bytes // 100))
             (self.top / str(index)).mkdir()
             for name in ("stdout", "out"):

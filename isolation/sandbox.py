@@ -29,7 +29,6 @@ from ..protocol.messages.containers import (
     MAX_LISTINGS,
     AddSamples,
     CollectGarbage,
-    DirectoryEntry,
     FileData,
     FileList,
     FindRemovals,
@@ -39,6 +38,7 @@ from ..protocol.messages.containers import (
     ReadFile,
     RemovalsFound,
 )
+from ..protocol.messages.values import DirectoryEntry
 from ..protocol.ports import Outlet
 from ..protocol.senders import Sender, may_send
 from ..protocol.shared_reads import read_whole_files, with_others

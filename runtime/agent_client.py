@@ -17,18 +17,10 @@ from ..protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES, SLOWEST_BYTES_PER_S, S
 from ..protocol.ids import Address, FrameworkId
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import Query, QueryResult
-from ..protocol.messages.containers import (
-    DirectoryEntry,
-    FileData,
-    FileList,
-    FindRemovals,
-    ListFiles,
-    ReadFile,
-    RemovalsFound,
-)
+from ..protocol.messages.containers import FileData, FileList, FindRemovals, ListFiles, ReadFile, RemovalsFound
 from ..protocol.messages.exec_sessions import ExecResult, SignalContainer
 from ..protocol.messages.scheduler import Refused
-from ..protocol.messages.values import DirectOutput
+from ..protocol.messages.values import DirectoryEntry, DirectOutput
 from ..protocol.task_state import TERMINAL, TaskState
 from .client import Client, new_id
 from .fan_out import OUT_OF_TURN_BYTES, await_turn, crowding_s

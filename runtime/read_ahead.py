@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from ..protocol.ids import Address, ContainerId, FrameworkId
 from ..protocol.messages.bounds import MAX_ID_CHARS
-from ..protocol.messages.containers import MAX_OTHERS, FileData, ReadFile, SandboxPath
+from ..protocol.messages.containers import MAX_OTHERS, FileData, ReadFile
+from ..protocol.messages.values import SandboxPath
 from .client import Client, new_id
 from .fan_out import OUT_OF_TURN_BYTES, TASKS_AT_ONCE, crowding_s, fan_out
 from .progress import activity

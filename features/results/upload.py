@@ -19,7 +19,6 @@ from ...protocol.messages.containers import (
     CURVE,
     STEP_LOG,
     STREAMS,
-    DirectoryEntry,
     FileData,
     FileList,
     ListFiles,
@@ -27,7 +26,7 @@ from ...protocol.messages.containers import (
     ResultPiece,
     SaveResults,
 )
-from ...protocol.messages.values import FrameworkInfo
+from ...protocol.messages.values import DirectoryEntry, FrameworkInfo
 from ...protocol.validation.output_limit import HEAD_BYTES, head_of
 
 T = TypeVar("T")

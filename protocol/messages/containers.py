@@ -23,9 +23,11 @@ from .values import (
     Check,
     Command,
     ContainerSpec,
+    DirectoryEntry,
     DirectOutput,
     FrameworkInfo,
     OutputLimit,
+    SandboxPath,
     Statistics,
     TaskLimits,
     UseSample,
@@ -364,13 +366,6 @@ class ContainerUsage(Message, frozen=True):
 MAX_OTHERS = 64
 
 
-class SandboxPath(Value, frozen=True):
-    """A file in one of a job's sandboxes."""
-
-    container_id: Id[ContainerId]
-    path: Id[str]
-
-
 class ReadFile(Message, frozen=True):
     """Read part of a file in a container's sandbox. `path` is relative to the sandbox (`stdout`, `stderr`, `out/x`) and
     must not leave it. Answer: FileData."""
@@ -478,21 +473,6 @@ CURVE = "../curve"
 answer is empty if the task has none."""
 MAX_LISTINGS = 100
 """Limit on the listings that an agent works on at once."""
-
-
-class DirectoryEntry(Value, frozen=True):
-    """One entry of a directory, as lstat(2) describes it."""
-
-    name: Id[str]
-    mode: int
-    links: int
-    size_bytes: int
-    modified_s: int
-    user: Id[str]
-    group: Id[str]
-    version: Id[str] = ""
-    """`INODE:MTIME`. The first part changes when the file is replaced, and the second when it is written. An empty
-    file has none."""
 
 
 class ListFiles(Message, frozen=True):

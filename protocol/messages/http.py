@@ -10,7 +10,7 @@ from typing import Any
 
 from ..ids import ContainerId, FrameworkId, Principal
 from .base import Message
-from .containers import DirectoryEntry
+from .values import DirectoryEntry
 
 
 class ActorFailed(Message, frozen=True):

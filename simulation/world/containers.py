@@ -26,7 +26,6 @@ from ...protocol.messages.containers import (
     ContainersRecovered,
     ContainerStarted,
     ContainerUsage,
-    DirectoryEntry,
     FileData,
     FileList,
     FilesSynced,
@@ -54,6 +53,7 @@ from ...protocol.messages.containers import (
     WriteFile,
 )
 from ...protocol.messages.health import LAUNCHER
+from ...protocol.messages.values import DirectoryEntry
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import BasePort, Outlet
 from ...protocol.retention import Action, decide_what_goes, wanted_room

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from ...protocol.ids import Address, Principal, local
 from ...protocol.messages.base import Message
-from ...protocol.messages.containers import DirectoryEntry
 from ...protocol.messages.http import (
     AbortResponse,
     AwaitDrain,
@@ -28,6 +27,7 @@ from ...protocol.messages.http import (
     PathContents,
     PeerMessage,
 )
+from ...protocol.messages.values import DirectoryEntry
 from ...protocol.ports import BasePort
 from .containers import Survivors
 

@@ -56,7 +56,6 @@ from mesos_actor.protocol.messages.containers import (
     RecoveredContainer,
     ReportCondition,
     RoomMade,
-    SandboxPath,
     UpdateContainer,
     Usage,
     WriteFile,
@@ -70,7 +69,7 @@ from mesos_actor.protocol.messages.executors import (
 )
 from mesos_actor.protocol.messages.records import AgentIdentityRecord, Location, TaskRecord
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor, Update
-from mesos_actor.protocol.messages.values import Command, ContainerSpec, FrameworkInfo, Status, Task
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, FrameworkInfo, SandboxPath, Status, Task
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from tests.actors.agent_bench import (
     CPUS,

@@ -24,7 +24,8 @@ from ....protocol.durations import rounded_up
 from ....protocol.errors import MesosActorError, NotFound, Unavailable
 from ....protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES
 from ....protocol.messages.bounds import MAX_ID_CHARS
-from ....protocol.messages.containers import MAX_OTHERS, STEP_LOG, STREAMS, DirectoryEntry, FileData, FileList, ReadFile
+from ....protocol.messages.containers import MAX_OTHERS, STEP_LOG, STREAMS, FileData, FileList, ReadFile
+from ....protocol.messages.values import DirectoryEntry
 from ....protocol.resources.text import size_text
 from ....protocol.validation.output_limit import gap_line
 from ....runtime.agent_client import SandboxClient

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from ....actors.actor import Context, handles
 from ....actors.agent_parts.client_requests import MAX_READ_BYTES, may_read
 from ....protocol.ids import Address, ContainerId, FrameworkId, Principal, local
-from ....protocol.messages.containers import DirectoryEntry
 from ....protocol.messages.http import (
     AbortResponse,
     AwaitDrain,
@@ -28,6 +27,7 @@ from ....protocol.messages.http import (
     InspectPath,
     PathContents,
 )
+from ....protocol.messages.values import DirectoryEntry
 from ....protocol.senders import Sender
 from ....protocol.validation.output_limit import gap_line
 from ...gateway.answers import HTTP, STATUS_TEXTS, CallError, refuse

@@ -194,3 +194,25 @@ class UseSample(Value, frozen=True, kw_only=True):
     """A running command's main process."""
     is_shared: bool = False
     """The container is an executor's, so the figures cover all of its tasks."""
+
+
+class SandboxPath(Value, frozen=True):
+    """A file in one of a job's sandboxes."""
+
+    container_id: Id[ContainerId]
+    path: Id[str]
+
+
+class DirectoryEntry(Value, frozen=True):
+    """One entry of a directory, as lstat(2) describes it."""
+
+    name: Id[str]
+    mode: int
+    links: int
+    size_bytes: int
+    modified_s: int
+    user: Id[str]
+    group: Id[str]
+    version: Id[str] = ""
+    """`INODE:MTIME`. The first part changes when the file is replaced, and the second when it is written. An empty
+    file has none."""

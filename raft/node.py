@@ -433,8 +433,8 @@ class RegistryPort:
             replica.outbox = []
             self._emit(outbox)
         applied = replica.apply_some(APPLIED_A_TURN)
-        if (state := replica.machine.state).has_new_principals:
-            state.has_new_principals = False
+        if (state := replica.machine.state).has_withdrawn_keys:
+            state.has_withdrawn_keys = False
             self.on_principals(state.principals)
         for index, term, result in applied:
             if index in self._pending:

@@ -101,7 +101,8 @@ class RegistryState:
         self.invitations: dict[str, InvitationRecord] = self.tables[InvitationRecord]
         self.principals: dict[bytes, Principal] = {}
         """The public keys of both, with their principals."""
-        self.has_new_principals = True
+        self.has_withdrawn_keys = True
+        """Whether a connection may have lost its principal. The transport sees an added key in the table itself."""
         """Set when `principals` change, and cleared by whoever follows them."""
         self.access = Access()
         self.live_frameworks = 0
@@ -209,13 +210,14 @@ class RegistryState:
             self.passed_bytes[record.principal] += passed_bytes(record)
         elif isinstance(record, BannedKeyRecord):
             self.principals[record.public.encode()] = BANNED
-            self.has_new_principals = True
+            self.has_withdrawn_keys = True
         elif isinstance(record, KeyRecord) and record.is_expired:
             self.principals.pop(record.public.encode(), None)
-            self.has_new_principals = True
+            self.has_withdrawn_keys = True
         elif isinstance(record, KeyRecord | InvitationRecord):
-            self.principals[record.public.encode()] = principal_of(record)
-            self.has_new_principals = True
+            principal = principal_of(record)
+            self.has_withdrawn_keys |= self.principals.get(record.public.encode(), principal) != principal
+            self.principals[record.public.encode()] = principal
         elif isinstance(record, FrameworkRecord):
             before = self.frameworks.get(record.framework_id)
             self.live_frameworks += (not record.removed) - (before is not None and not before.removed)
@@ -243,7 +245,7 @@ class RegistryState:
             self.passed_bytes[record.principal] -= passed_bytes(record)
         elif isinstance(record, KeyRecord | InvitationRecord):
             self.principals.pop(record.public.encode(), None)
-            self.has_new_principals = True
+            self.has_withdrawn_keys = True
         return key_of(record)
 
     # -- size limits --------------------------------------------------------------------------------------------------

@@ -32,7 +32,14 @@ from ..protocol.errors import ConfigError, LocalError, MesosActorError, Security
 from ..protocol.ids import Address, ContainerId, Node, Principal, address
 from ..protocol.messages.base import Message
 from ..protocol.messages.questions import Refused
-from ..protocol.ownership import AGENT_PRINCIPAL, GONE, GONE_TEXT, RETIRED_PRINCIPAL, is_joined_agent
+from ..protocol.ownership import (
+    AGENT_PRINCIPAL,
+    GONE,
+    GONE_TEXT,
+    RETIRED_PRINCIPAL,
+    SCHEDULERS_PRINCIPAL,
+    is_joined_agent,
+)
 from . import descriptors, releases
 from .buffer_guard import BufferGuard
 from .codec import Batch, Bulk, Frame
@@ -395,7 +402,9 @@ class ZmqTransport:
             pause_s = self._loop.time() - self._last_claimed_s
             self._last_claimed_s = self._loop.time()
             self.claimed_s = self.claimed_s + pause_s if pause_s < _CLAIMS_APART_S else 0.0
-        if reason not in _ORDINARY_ENDS:
+        # A master withdraws the key of a scheduler process while that process still ends.
+        is_dismissed = reason == REVOKED and link.account.startswith(SCHEDULERS_PRINCIPAL)
+        if reason not in _ORDINARY_ENDS and not is_dismissed:
             self._state.count("link_ended", node=link.node, reason=reason)
         if reason != _HUNG_UP:
             self._receiver.report_link_lost(link.node, link.account)

@@ -22,7 +22,7 @@ import msgspec
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, TaskId, Term, dns_name, id_number
-from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
+from ...protocol.messages.clients import MAX_PAGE, Needs, Query, QueryResult
 from ...protocol.messages.jobs import Fault, Scaling
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord
 from ...protocol.messages.values import Condition
@@ -30,6 +30,7 @@ from ...protocol.resources.bundle import MILLI, Resources, total
 from ...protocol.task_state import TaskState
 from ..access.visibility import Viewer
 from ..conditions import lasting
+from ..constraints import parse_constraint
 from ..leader_state.cluster_state import ClusterState
 from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..leader_state.event_journal import EventJournal
@@ -150,6 +151,16 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
     return QueryResult(query.operation_id, tuple(rows))
 
 
+def are_hosts_checked(view: View, needs: Needs) -> bool:
+    """Go on checking the hosts against the constraints, and return whether that is complete. Raises InvalidInput."""
+    return view.scheduling.state.matching.check(map(parse_constraint, needs.constraints))
+
+
+def postpone() -> list[Candidate]:
+    """Return what a source lists while its answer needs more work: an empty page, after which the client asks on."""
+    return [("0", None, MAX_SCAN)] * 2
+
+
 def has_fields(row: Mapping[str, Any], fields: Mapping[str, str]) -> bool:
     """Whether the row has the values of a query's `match`."""
     return all(_text(row.get(key)) == value for key, value in fields.items())
@@ -227,6 +238,10 @@ def _agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
         inactive = [record for record in inactive if record.state != "gone" or record.info.place not in places]
 
     everyone: list[AgentEntry | AgentRecord] = [*cluster.agents.values(), *inactive]
+    if "agent_id" in match:
+        everyone = [agent for agent in everyone if agent.agent_id == match["agent_id"]]
+    if "hostname" in match:
+        everyone = [agent for agent in everyone if agent.info.hostname == match["hostname"]]
     if not match and (unlisted := find_unlisted(cluster)):
         everyone = [agent for agent in everyone if agent.agent_id not in unlisted]
 

@@ -43,7 +43,7 @@ from ...protocol.resources.bundle import Resources, total
 from ...protocol.task_state import TERMINAL, Reason, TaskState
 from ...protocol.validation.hosts import canonical, machine_ids
 from ..composition import Composition
-from ..scheduling import Preferences, SchedulerCore
+from ..scheduling import HostSpec, Preferences, SchedulerCore
 from ..settings import MasterSettings
 from ..task_history import note
 from ..task_ports import port_owner
@@ -187,7 +187,7 @@ class ClusterState:
         self.keys = KeyTable(process.key_files())
         self.weights: dict[Role, int] = {}
         self.quotas: dict[Role, Quota] = {}
-        self.time_limits = TimeLimitTable(self.agents)
+        self.time_limits = TimeLimitTable(self.agents, scheduling.state.matching)
 
         # Indexes of `agents` and `frameworks`. A dictionary without values is a set that keeps its order, which a
         # simulation needs in order to repeat itself.
@@ -241,6 +241,7 @@ class ClusterState:
         entry.key_id = record.key_id
         entry.admitted_us = record.since_us
         self.host_kinds.put(entry.agent_id, entry.info)
+        self.scheduling.describe_host(HostSpec.of(entry.agent_id, entry.info))
         if entry.info.ephemeral:
             self.ephemeral[entry.agent_id] = entry
         self.apply_schedule(entry)
@@ -391,8 +392,7 @@ class ClusterState:
             if agent_id == entry.agent_id:
                 del self.unflushed[framework_id, agent_id, role]
         entry.used = {}
-        if entry.registered:
-            self.scheduling.remove_agent(entry.agent_id)
+        self.scheduling.remove_agent(entry.agent_id)
 
     def in_use(self, entry: AgentEntry) -> Resources:
         return total(entry.used.values())

@@ -503,6 +503,8 @@ class TimeVerdict(msgspec.Struct, frozen=True, gc=False):
     suitable: tuple[str, ...] = ()
     #: those of them on which it may not run for so long
     closed: tuple[str, ...] = ()
+    #: whether the hosts have yet to be compared with it, so that it cannot start
+    is_postponed: bool = False
 
 
 class FrameworkEntry(msgspec.Struct, eq=False):

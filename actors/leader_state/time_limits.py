@@ -27,12 +27,16 @@ from ...protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit
 from ...protocol.messages.values import AgentInfo, Demand, Offer, Task
 from ...protocol.validation.quotas import lineage
 from ...protocol.validation.time_limits import FREE_GRACE_MS, TaskSize, exceeds, excess_text, shortest, task_size
-from ..scheduling import Misfit, Peers, Request
+from ..constraints import parse_constraint
+from ..scheduling import MatchingHosts, Peers, Request
 from .entries import AgentEntry, FrameworkEntry, TimeVerdict
 
-MAX_WORK = 20_000
-WORK_PER_HOST = 4
-"""The comparisons with hosts and constraints for one message. Beyond it, every host counts as suitable."""
+MAX_COMPARED = 5_000
+"""After so many comparisons with hosts for one message, its verdicts are postponed to the next batch run."""
+MIN_KEPT_COMPARISONS = 50
+MAX_KEPT = 10_000
+"""While verdicts are postponed, so many results are kept of those that took at least MIN_KEPT_COMPARISONS."""
+POSTPONED = TimeVerdict(0, is_postponed=True)
 
 
 def _takes_default_idle_limit(task: Task) -> bool:
@@ -82,7 +86,7 @@ class HostLimits(NamedTuple):
 class TimeLimitTable:
     """The limits of one term. `agents` is the master's table of them."""
 
-    def __init__(self, agents: Mapping[AgentId, AgentEntry]) -> None:
+    def __init__(self, agents: Mapping[AgentId, AgentEntry], matching: MatchingHosts) -> None:
         self.roles: dict[str, TimeLimit] = {}
         self.partitions: dict[str, TimeLimit] = {}
         self._agents = agents
@@ -90,7 +94,9 @@ class TimeLimitTable:
         #: The value of the attribute `partition`, or "" -> the hosts that have it. Empty while no partition has limits.
         self._hosts: dict[str, list[AgentEntry]] = {}
         self._has_changed = False
-        self._work_left = 0
+        self._matching = matching
+        self._compared = 0
+        self._rooms: dict[Needs, dict[str, int]] = {}
 
     def load(self, limits: Sequence[TimeLimit]) -> None:
         """Replace all limits."""
@@ -103,6 +109,8 @@ class TimeLimitTable:
         self._index_hosts()
         has_changed = self._has_changed
         self._has_changed = False
+        if not has_changed or len(self._rooms) > MAX_KEPT:
+            self._rooms.clear()
         return has_changed
 
     def _index_hosts(self) -> None:
@@ -111,6 +119,7 @@ class TimeLimitTable:
         if hosts != self._known_hosts:
             self._known_hosts = hosts
             self._has_changed = True
+            self._rooms.clear()
             self._hosts = {}
             for agent in agents:
                 self._hosts.setdefault(_membership_of(agent.info), []).append(agent)
@@ -144,9 +153,9 @@ class TimeLimitTable:
 
     def judge(self, needs: Needs, limit_ms: int | None, named: Sequence[str] = ()) -> TimeVerdict:
         """Decide on a task that asks for `limit_ms`; None: for the default. `named` are the partitions that a Slurm job
-        has chosen. Raises InvalidInput for a malformed constraint."""
+        has chosen. The hosts must have been checked against the constraints.
+        Raises InvalidInput for a malformed constraint."""
         self._index_hosts()
-        self._work_left = MAX_WORK
         if not named:
             return self._judge(needs, limit_ms)
 
@@ -155,11 +164,16 @@ class TimeLimitTable:
         return TimeVerdict(limit_ms, self._refusal(needs.role, limit_ms, named))
 
     def judge_demands(self, demands: Sequence[Demand]) -> tuple[TimeVerdict, ...]:
-        """Decide on each of a framework's valid demands."""
+        """Decide on each of a framework's valid demands. If all are POSTPONED, `take_change` asks for more work."""
         self._index_hosts()
-        self._work_left = MAX_WORK
+        self._compared = 0
+        texts = (text for demand in demands for text in demand.constraints)
+        is_checked = not self._hosts or self._matching.check(map(parse_constraint, texts))
         verdicts = []
         for demand in demands:
+            if not is_checked or self._compared >= MAX_COMPARED:
+                self._has_changed = True
+                return (POSTPONED,) * len(demands)
             verdicts.append(self._judge(Needs.of(demand), demand.time_limit_ms or None))
         return tuple(verdicts)
 
@@ -169,7 +183,7 @@ class TimeLimitTable:
 
     def _judge(self, needs: Needs, asked_ms: int | None) -> TimeVerdict:
         role = needs.role
-        rooms = {membership: self._count_room(needs, hosts) for membership, hosts in self._hosts.items()}
+        rooms = self._rooms.get(needs) or self._count_rooms(needs)
         suitable = [membership for membership, room in rooms.items() if room]
         if not suitable:  # it waits for a host, which may be in any partition; "" is the name of none
             limit_ms = self._default_ms(role, "") if asked_ms is None else asked_ms
@@ -188,23 +202,24 @@ class TimeLimitTable:
                 return TimeVerdict(limit_ms, "", tuple(suitable), tuple(closed))
         return TimeVerdict(candidates_ms[-1], self._refusal(role, candidates_ms[-1], _partitions_in(closed)))
 
+    def _count_rooms(self, needs: Needs) -> dict[str, int]:
+        compared_before = self._compared
+        rooms = {membership: self._count_room(needs, hosts) for membership, hosts in self._hosts.items()}
+        if self._compared - compared_before >= MIN_KEPT_COMPARISONS:
+            self._rooms[needs] = rooms
+        return rooms
+
     def _count_room(self, needs: Needs, hosts: Sequence[AgentEntry]) -> int:
         """How many of the tasks these hosts could hold if they were empty; counted until that is enough."""
-        if self._work_left <= 0:
-            return needs.together
-
         request = Request.of(needs.demand())
+        checked = request.without_conditions()
         peers = Peers(request)
         room = 0
-        for host in hosts:
-            self._work_left -= WORK_PER_HOST + len(needs.constraints)
-            if room >= needs.together or self._work_left <= 0:
+        for host in self._matching.select(hosts, request.conditions):
+            self._compared += 1
+            room += host.fit_when_empty(checked, peers).count
+            if room >= needs.together:
                 return needs.together
-
-            result = host.fit_when_empty(request, peers)
-            if result.reason is Misfit.CONSTRAINT and result.constraint and result.constraint.name == PARTITION:
-                return 0  # these hosts agree in that attribute
-            room += min(result.count, needs.together)
         return room
 
     # -- on one host ---------------------------------------------------------------------------------------------------
@@ -265,7 +280,7 @@ def limited_demands(framework: FrameworkEntry) -> Sequence[Demand]:
 
     demands = []
     for demand, verdict in zip(framework.demands, framework.time_verdicts, strict=False):
-        if not verdict.refusal:
+        if not (verdict.refusal or verdict.is_postponed):
             exclusions = (f"{PARTITION}!={name}" if name else f"exists({PARTITION})" for name in verdict.closed)
             constraints = (*demand.constraints, *exclusions)
             demands.append(replace(demand, time_limit_ms=verdict.limit_ms, constraints=constraints))

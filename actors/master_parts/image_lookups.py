@@ -154,7 +154,11 @@ class ImageLookups(TermPart):
         agents = (
             agent for agent in self.cluster.agents.values() if agent.image_types and agent.connected and agent.ready
         )
-        for agent in islice(agents, MAX_COMPARISONS // (1 + len(message.constraints))):
+        matching = self.scheduling.state.matching
+        matching.check(request.conditions)
+        for agent in islice(
+            matching.select(agents, request.conditions), MAX_COMPARISONS // (1 + len(message.constraints))
+        ):
             if agent.fit_when_empty(request):
                 yield agent.agent_id
 

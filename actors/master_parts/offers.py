@@ -31,7 +31,7 @@ from ..constraints import parse_constraint
 from ..leader_state.entries import AgentEntry, FrameworkEntry
 from ..leader_state.offer_table import Outstanding
 from ..leader_state.term_tables import TermPart, TermTables
-from ..leader_state.time_limits import limited_demands
+from ..leader_state.time_limits import POSTPONED, limited_demands
 from ..scheduling import Allocation
 from ..task_ports import port_owner
 from .sessions import Sessions
@@ -371,7 +371,7 @@ class Offers(TermPart):
         """Count agents on offer that the framework's constraints exclude, so that it does not wait for them."""
         state = self.scheduling.state
         job = state.frameworks[framework_id].jobs[role]
-        if job.pending is None or not job.pending.constraint_work:
+        if job.pending is None or not job.pending.conditions:
             return 0
 
         agents = islice(self.outstanding.agents(), MAX_CHECKED_AGENTS)
@@ -691,7 +691,7 @@ class Offers(TermPart):
         judge = cache(limits.judge_demands)  # most waiting jobs are alike
         for framework in self.cluster.frameworks.values():
             verdicts = judge(framework.demands) if limits.binds(framework) else ()
-            if verdicts == framework.time_verdicts:
+            if verdicts == framework.time_verdicts or POSTPONED in verdicts:
                 continue
 
             before = tuple(limited_demands(framework))

@@ -38,6 +38,14 @@ MAX_REPEATED_JOBS = 200
 and a leader that stands still for a second is voted out."""
 MAX_IN_STATUS = 20
 """Problems in the row of `status`; its `problem_count` has the total."""
+_UNEXAMINED = Problem(
+    kind="jobs-unexamined",
+    severity="warning",
+    title="Not all waiting jobs were compared with the hosts",
+    text="That would take too long, so this list may lack jobs that no host can hold.",
+    remedy="See the reason of each waiting job.",
+    command=command("queue"),
+)
 
 
 def problems(view: View) -> list[Problem]:
@@ -68,6 +76,8 @@ def problems(view: View) -> list[Problem]:
         if framework.job is not None and framework.job.properties.has_copies:
             found += of_loopback(framework)
             found += of_image_volumes(framework)
+    if finder.is_cut_short:
+        found.append(_UNEXAMINED)
     found.sort(key=lambda problem: problem.severity != "critical")
     return [_with_role(view, problem) for problem in found]
 

@@ -6,16 +6,16 @@ keeps the task from none of them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import islice
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 from ...protocol.ids import AgentId, Role
 from ...protocol.messages.clients import Needs
-from ...protocol.resources.bundle import MILLI, Resources
+from ...protocol.messages.values import AgentInfo
+from ...protocol.resources.bundle import MILLI
 from ...protocol.validation.quotas import lineage
-from ..inspection.queries import Candidate, View
-from ..scheduling import HostSpec, Peers, Request, constraint_work, fit
-from .obstacles import MAX_WORK, WORK_PER_HOST, read_needs
+from ..inspection.queries import Candidate, View, are_hosts_checked, postpone
+from ..scheduling import HostSpec, Request, fit
+from .obstacles import read_needs
 
 MEM_PER_CPU_MIB = 1_024
 """For a cluster without hosts."""
@@ -26,35 +26,40 @@ def memory_share_rows(view: View, match: Mapping[str, str], after: int) -> Itera
     needs = read_needs(view, match)
     if after >= 1 or not view.cluster.access.may_use_role(view.viewer.principal, needs.role):
         return []
+    if not are_hosts_checked(view, needs):
+        return postpone()
 
     share_milli = min([_share_of_hosts(view, needs), *_shares_of_quotas(view, needs)])
     return [("1", {"mem_mib": share_milli // MILLI}.copy, 1)]
 
 
-def _hosts(view: View, needs: Needs) -> Iterator[tuple[HostSpec, Resources]]:
+def _hosts(view: View, request: Request) -> Iterator[tuple[AgentInfo, bool]]:
+    """Yield a host of each kind, and whether any host of that kind meets the constraints."""
     for possible in view.possible_hosts():
-        yield HostSpec.of(AgentId(possible.info.hostname), possible.info), possible.info.resources
+        site = HostSpec.of(AgentId(possible.info.hostname), possible.info).site
+        yield possible.info, all(constraint.holds_at(site) for constraint in request.conditions)
 
-    # Only a constraint can tell the hosts of one kind apart.
-    cluster = view.cluster
-    count = len(cluster.agents) if needs.constraints else len(cluster.host_kinds.groups())
-    for agent_id in cluster.host_kinds.sample(count):
-        info = cluster.agents[agent_id].info
-        yield HostSpec.of(agent_id, info), info.resources
+    state = view.scheduling.state
+    agents = view.cluster.agents
+    matching: Container[AgentId] = agents
+    if request.conditions:
+        matching = {agent.agent_id for agent in state.matching.select(agents.values(), request.conditions)}
+    for members in view.cluster.host_kinds.groups():
+        yield agents[next(iter(members))].info, any(agent_id in matching for agent_id in members)
 
 
 def _share_of_hosts(view: View, needs: Needs) -> int:
     request = Request.of(needs.demand(), may_use_unlisted_ports=True)
-    peers = Peers(request)
+    checked = request.without_conditions()
     millicpus = needs.resources.millicpus()
-    max_hosts = MAX_WORK // (WORK_PER_HOST + constraint_work(needs.constraints))
 
     suitable: list[int] = []
     others: list[int] = []
-    for spec, total in islice(_hosts(view, needs), max_hosts):
-        resources = total.for_role(needs.role)
+    for info, meets_constraints in _hosts(view, request):
+        resources = info.resources.for_role(needs.role)
         if resources.millicpus():
-            shares = suitable if fit(request, spec, request.room_in(spec, resources), peers) else others
+            spec = HostSpec.of(AgentId(info.hostname), info)
+            shares = suitable if meets_constraints and fit(checked, spec, checked.room_in(spec, resources)) else others
             shares.append(resources.scalars().get("mem", 0) * millicpus // resources.millicpus())
     return min(suitable or others, default=millicpus * MEM_PER_CPU_MIB)
 

@@ -19,14 +19,15 @@ from ...protocol.resources.text import SIZED_NAMES, amount_text
 from ...protocol.validation.quotas import lineage
 from ..actor import SECOND_US
 from ..constraints import KEEPS_LIMITS, Constraint, Operator
-from ..inspection.queries import Candidate, View, agent_mode
+from ..inspection.queries import Candidate, View, agent_mode, are_hosts_checked, postpone
 from ..inspection.supply import PossibleHosts
 from ..leader_state.entries import AgentEntry
-from ..scheduling import HostSpec, Misfit, Peers, Request, constraint_work, fit
+from ..scheduling import LOOKUPS_PER_WORK, HostSpec, Misfit, Peers, Request, fit
 from .problem import command, quoted
 
 MAX_WORK = 200_000
-"""The work of one query, in units of about 1 us. Beyond it, no obstacle is found."""
+"""The work of one query, in units of about 1 us. Beyond it, no further search begins. At twice as much, a search
+is given up."""
 WORK_PER_SEARCH = 30
 WORK_PER_HOST = 10
 AWAY_GRACE_US = 5 * SECOND_US
@@ -76,34 +77,49 @@ class ObstacleFinder:
         for possible in view.possible_hosts():
             self._hosts += _imagine(possible)
         self._work_left = MAX_WORK
+        self.is_cut_short = False
+        """Whether a question was left open for lack of work."""
         self._found: dict[tuple[Needs, bool], Obstacle | None] = {}
         self._has_unlisted_ports = not cluster.access.enforced or cluster.access.has(view.viewer.principal, "all")
 
     def obstacle(self, needs: Needs, of_volume: bool = False) -> Obstacle | None:
-        """Return why no host can take the task; None if one can, or there is none. With `of_volume`, the constraints
-        name the host of the task's volume. Raises InvalidInput for a malformed constraint."""
+        """Return why no host can take the task; None if one can, or there is none, or see `is_cut_short`.
+        With `of_volume`, the constraints name the host of the task's volume.
+        Raises InvalidInput for a malformed constraint."""
         question = (needs, of_volume)
         if question not in self._found and self._work_left > 0:
             self._found[question] = self._search(needs, of_volume)
+        self.is_cut_short |= question not in self._found
         return self._found.get(question)
 
     def _search(self, needs: Needs, of_volume: bool) -> Obstacle | None:
         self._work_left -= WORK_PER_SEARCH
+        matching = self._cluster.scheduling.state.matching
         request = Request.of(needs.demand(), may_use_unlisted_ports=self._has_unlisted_ports)
-        work = WORK_PER_HOST + constraint_work(needs.constraints)
+        work_before = matching.work
+        is_checked = matching.check(request.conditions)
+        self._work_left -= matching.work - work_before
+        if not is_checked:
+            self.is_cut_short = True
+            return None
+
+        hosts, unmet = self._select_hosts(request)
         peers = Peers(request)
-        unmet: dict[Constraint, None] = {}
         too_small: list[Resources] = []
         closed: list[AnyAgent] = []
         room = 0
-        for host in self._hosts:
-            self._work_left -= work
-            if self._work_left < 0:
+        for host in hosts:
+            is_known = host.agent_id in self._cluster.agents
+            self._work_left -= WORK_PER_HOST * (1 if is_known else 1 + len(request.conditions))
+            if self._work_left < -MAX_WORK:
+                self.is_cut_short = True
                 return None
 
             spec = HostSpec.of(host.agent_id, host.info)
             resources = (host.total if isinstance(host, AgentEntry) else host.info.resources).for_role(needs.role)
-            result = fit(request, spec, request.room_in(spec, resources), peers)
+            result = fit(
+                request.without_conditions() if is_known else request, spec, request.room_in(spec, resources), peers
+            )
             if result.reason is Misfit.CONSTRAINT and result.constraint is not None:
                 unmet[result.constraint] = None
             elif result.reason in _OF_SIZE:
@@ -130,6 +146,19 @@ class ObstacleFinder:
             text = "all hosts are ephemeral, and ephemeral hosts take no volume and no service with at_most_one"
             return Obstacle(text, "add a host that is not ephemeral", command("hosts"))
         return _of_constraints(list(unmet)) if unmet else None
+
+    def _select_hosts(self, request: Request) -> tuple[list[AnyAgent], dict[Constraint, None]]:
+        """Return the hosts that are not known to miss a constraint, and the constraints that exclude the others."""
+        matching = self._cluster.scheduling.state.matching
+        hosts = self._hosts
+        unmet: dict[Constraint, None] = {}
+        for constraint in request.conditions:
+            self._work_left -= len(hosts) // LOOKUPS_PER_WORK
+            selected = matching.select(hosts, [constraint])
+            if len(selected) < len(hosts):
+                unmet[constraint] = None
+            hosts = selected
+        return hosts, unmet
 
     def _of_closed(self, hosts: Sequence[AnyAgent], of_volume: bool) -> Obstacle:
         host = hosts[0]
@@ -221,6 +250,8 @@ def fit_rows(view: View, match: Mapping[str, str], after: int) -> Iterable[Candi
     cluster = view.cluster
     text = None
     if after < 1 and cluster.access.may_use_role(view.viewer.principal, needs.role):
+        if not are_hosts_checked(view, needs):
+            return postpone()
         text = cluster.secrets.resolve(needs.role, needs.secrets, {})
         if found := ObstacleFinder(view).obstacle(needs):
             text = f"{found.text}; {found.remedy}" + ("" if found.is_lasting else f": {found.command}")

@@ -35,11 +35,12 @@ from .fit import Fit, Misfit, fit
 from .forecast import VALID_US_PER_WORK, Forecaster, Forecasts, QueueStatus
 from .guests import Guest
 from .host import Claim, Host
+from .matching import LOOKUPS_PER_WORK, MatchingHosts
 from .offers.allocation import Allocation, Refusal
 from .offers.backoff import OfferBackoff
 from .offers.workers import workers_of
 from .preemption.search import Cause, PreemptionPlan, PreemptionSearch
-from .queue.demand import Preferences, constraint_work
+from .queue.demand import Preferences
 from .queue.nodes import DEFAULT_WEIGHT_MILLI, QueueEntry
 from .queue.quota_book import Meter
 from .queue.role_tree import MILLIONTHS
@@ -55,6 +56,7 @@ __all__ = [
     "ALL_SLOTS",
     "DEFAULT_WEIGHT_MILLI",
     "HOPELESS",
+    "LOOKUPS_PER_WORK",
     "MILLIONTHS",
     "NEVER_US",
     "VALID_US_PER_WORK",
@@ -71,6 +73,7 @@ __all__ = [
     "HostFacts",
     "HostSpec",
     "Load",
+    "MatchingHosts",
     "Meter",
     "Misfit",
     "Occupant",
@@ -90,7 +93,6 @@ __all__ = [
     "Vector",
     "VictimCosts",
     "Window",
-    "constraint_work",
     "end_of",
     "fit",
     "slots_of",

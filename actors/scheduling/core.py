@@ -30,8 +30,9 @@ from .host import Claim, Host
 from .offers import run
 from .offers.allocation import Allocation, Refusal
 from .preemption.search import Cause, PreemptionPlan
-from .queue.demand import WORK_PER_BATCH, PendingDemand, Preferences
+from .queue.demand import PendingDemand, Preferences
 from .queue.nodes import FrameworkState, QueueEntry, RoleNode
+from .request import HostSpec
 from .self_check import check_state
 from .state import SchedulingState
 
@@ -127,7 +128,7 @@ class SchedulerCore:
             by_role.setdefault(demand.role, []).append(demand)
         for job in self._jobs_in(framework, ()):
             self.state.frameworks[framework].has_declared = True
-            pending = PendingDemand(by_role.get(job.role, ()), self.state.kinds, job.preferences)
+            pending = PendingDemand(by_role.get(job.role, ()), self.state.kinds, job.preferences, self.state.matching)
             if job.pending is not None and job.pending.signature == pending.signature:
                 # The framework has not answered these offers, so it still counts their tasks as waiting.
                 for agent, counts in job.pending.offered_counts.items():
@@ -163,6 +164,10 @@ class SchedulerCore:
 
     # -- agents
 
+    def describe_host(self, spec: HostSpec) -> None:
+        """Let questions about constraints cover a host that may not have registered yet, until `remove_agent`."""
+        self.state.matching.set_host(spec.site)
+
     def add_agent(
         self,
         agent: AgentId,
@@ -171,10 +176,12 @@ class SchedulerCore:
         used: Mapping[tuple[FrameworkId, Role], Resources],
     ) -> None:
         """Add an active agent, on which `used` is already in use."""
-        self.remove_agent(agent)
+        if agent in self.state.hosts:
+            self.remove_agent(agent)
         self.state.learn(total)
         spec = self.state.facts.spec(agent, total, attributes)
         host = self.state.hosts[agent] = Host(agent, total, spec, self.state.kinds)
+        self.state.matching.set_host(spec.site)
         self._apply_given_ports(host, self.state.given_ports)
         self.state.add_total(host.total_vector)
         self.state.opened[agent] = None
@@ -194,6 +201,7 @@ class SchedulerCore:
         spec = self.state.facts.spec(agent, total, attributes)
         if spec != host.spec:
             host.spec = spec
+            self.state.matching.set_host(spec.site)
             self._apply_given_ports(host, self.state.given_ports)
             for job in self.state.waiting:
                 job.refused_hosts.pop(agent, None)
@@ -232,6 +240,7 @@ class SchedulerCore:
     def remove_agent(self, agent: AgentId) -> None:
         """Remove an agent and all allocations on it."""
         self.state.kept.release_host(agent)
+        self.state.matching.remove_host(agent)
         host = self.state.hosts.pop(agent, None)
         if host is None:
             return
@@ -461,7 +470,6 @@ class SchedulerCore:
         self.state.all_dirty = True
         self.state.wake_us = None
         Gatherer(self.state).expire(now_us)
-        self.state.constraint_budget.renew(WORK_PER_BATCH)
         offers = self._allocate(now_us, rng, run.WORK_PER_BATCH)
         return offers + run.offer_cordoned_hosts(self.state)
 

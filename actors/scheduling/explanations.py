@@ -13,7 +13,7 @@ from .gathering import Gatherer
 from .host import Bundle, Host
 from .offers.allocation import Refusal
 from .offers.backfill import beside
-from .queue.demand import ConstraintBudget, PendingDemand
+from .queue.demand import PendingDemand
 from .queue.nodes import QueueEntry
 from .quota_rules import quota_text
 from .request import Request
@@ -71,7 +71,7 @@ class Explainer:
         self._state = state
         self._job = job
         self._now_us = now_us
-        self._budget = ConstraintBudget()
+        self._is_checked = job.pending is None or state.matching.check(job.pending.conditions)
         requests = () if job.pending is None else job.pending.requests
         self._peers = [state.count_peers(job, request) for request in requests]
 
@@ -87,7 +87,7 @@ class Explainer:
     def find_passed_over(self) -> str:
         """Return the port or relation that keeps the job from a host with enough free resources; empty if none does."""
         job = self._job
-        if job.pending is None:
+        if job.pending is None or not self._is_checked:
             return ""
 
         for host in islice(self._state.open, MAX_SEARCHED):
@@ -107,6 +107,8 @@ class Explainer:
             )
         if job.role in framework.suppressed:
             return _Cause("suppressed", f"the job's scheduler suppressed offers for the role '{job.role}'")
+        if not self._is_checked:
+            return _Cause("constraint", "the job's constraints are costly, and the hosts are still being checked")
         return None
 
     def _cause_in_constraints(self, host: Host) -> _Cause | None:
@@ -117,7 +119,7 @@ class Explainer:
 
         causes = []
         capacity = host.capacity(self._job)
-        for request, peers in zip(self._budget.requests_for_one_host(pending), self._peers, strict=True):
+        for request, peers in zip(pending.requests, self._peers, strict=True):
             result = fit(request, host.spec, capacity, peers)
             if result.reason is None or _REASON_OF[result.reason] not in ("constraint", "port"):
                 return None
@@ -157,8 +159,7 @@ class Explainer:
     def _fit_missing(self, pending: PendingDemand, host: Host, room: Room) -> Iterator[tuple[Fit, Request]]:
         """Try the first missing tasks whose scalars are in `room`."""
         windows = self._state.facts.windows(host.agent_id)
-        requests = self._budget.requests_for_one_host(pending)
-        triples = zip(requests, pending.missing_counts, self._peers, strict=True)
+        triples = zip(pending.requests, pending.missing_counts, self._peers, strict=True)
         large_enough = (
             (request, peers) for request, count, peers in triples if count and contains(room.free, request.shape)
         )

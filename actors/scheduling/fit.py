@@ -78,7 +78,7 @@ def fit(
         start_us: When the tasks would start, on the clock of `windows`.
     """
     for constraint in request.conditions:
-        if not constraint.holds_at(host.site):
+        if not request.holds_at(constraint, host.site):
             return Fit(0, Misfit.CONSTRAINT, constraint)
     demand = request.demand
     if demand.needs_lasting_host and host.is_ephemeral:

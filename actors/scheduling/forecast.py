@@ -259,7 +259,9 @@ class Forecaster:
         for job in order:
             kind = self._kind_of(job)
             if kind not in by_kind:
-                by_kind[kind] = diagnose(job, self._pending[job]) if self._has_work_left() else Diagnosis()
+                pending = self._pending[job]
+                is_known = self._has_work_left() and self._snapshot.check_constraints(pending)
+                by_kind[kind] = diagnose(job, pending) if is_known else Diagnosis()
             diagnoses[job] = by_kind[kind]
             self._count_job()
             yield

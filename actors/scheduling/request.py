@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 
 import msgspec
 from msgspec.structs import replace
@@ -13,6 +14,7 @@ from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.ranges import Ranges
 from ..constraints import Constraint, Site, parse_constraint
+from .matching import MatchingHosts
 from .room import ALL_SLOTS, Load, Room
 from .vectors import Kinds, Vector
 
@@ -66,6 +68,8 @@ class Request(msgspec.Struct, eq=False):
     stay_us: int
     """How long before a maintenance the task may no longer start. 0: a maintenance does not keep the task away."""
     may_use_unlisted_ports: bool
+    holds_at: Callable[[Constraint, Site], bool]
+    """Whether a host meets one of `conditions`."""
 
     @classmethod
     def of(
@@ -76,6 +80,7 @@ class Request(msgspec.Struct, eq=False):
         stay_us: int = 0,
         is_on_every_host: bool = False,
         may_use_unlisted_ports: bool = True,
+        matching: MatchingHosts | None = None,
     ) -> Request:
         """Return the request of one of the demand's tasks. Raises InvalidInput for a malformed constraint.
 
@@ -86,6 +91,7 @@ class Request(msgspec.Struct, eq=False):
             stay_us: See the attribute.
             is_on_every_host: Whether the task is a copy of a service with `every_host`.
             may_use_unlisted_ports: Whether a fixed port may lie outside a host's resources.
+            matching: What is already known of the cluster's hosts.
         """
         if kinds is None:
             kinds = Kinds()
@@ -108,6 +114,7 @@ class Request(msgspec.Struct, eq=False):
             time_limit_us=demand.time_limit_ms * 1_000,
             stay_us=stay_us,
             may_use_unlisted_ports=may_use_unlisted_ports,
+            holds_at=Constraint.holds_at if matching is None else matching.holds_at,
         )
 
     @property
@@ -119,7 +126,7 @@ class Request(msgspec.Struct, eq=False):
         return bool(self.fixed_ports or self.picked_ports)
 
     def without_conditions(self) -> Request:
-        """Return the request for hosts that are known to meet its conditions. Regular expressions are costly."""
+        """Return the request for hosts that are known to meet its conditions."""
         return replace(self, conditions=()) if self.conditions else self
 
     def load_on(self, host: HostSpec, room: Room, count: int = 1) -> Load:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from operator import add
 
 import msgspec
@@ -12,6 +12,7 @@ from ...protocol.resources import ranges
 from .facts import Occupant
 from .fit import fit
 from .host import Claim, Host
+from .matching import LOOKUPS_PER_WORK
 from .queue.demand import PendingDemand
 from .queue.nodes import QueueEntry
 from .queue.trial_quotas import TrialQuotas
@@ -160,23 +161,28 @@ class Snapshot:
             self._peers[key] = list(self.state.peer_tasks(job, request))
         return self._peers[key]
 
-    def suitable_hosts(self, job: QueueEntry, request: Request, hosts: Iterable[Host]) -> list[Host]:
-        """Return those of `hosts` that could hold a task of the request if they were empty."""
-        suitable = []
-        for host in hosts:
-            self.work += 1
-            if fit(request, host.spec, host.capacity(job)):
-                suitable.append(host)
-        return suitable
+    def check_constraints(self, pending: PendingDemand) -> bool:
+        """Go on checking the hosts against the job's constraints. Returns whether that is complete."""
+        matching = self.state.matching
+        work_before = matching.work
+        is_checked = matching.check(pending.conditions)
+        self.work += (matching.work - work_before) // 2
+        return is_checked
 
     def make_search(
         self, job: QueueEntry, pending: PendingDemand, needs: Sequence[Need], hosts: Sequence[Host]
     ) -> Search:
-        """Return the search for these tasks of a waiting job among `hosts`."""
-        self.work += len(hosts) * pending.constraint_work // 2
+        """Return the search for these tasks of a waiting job among `hosts`, as far as those have been checked."""
+        matching = self.state.matching
+        if pending.conditions:
+            self.check_constraints(pending)
+            hosts = matching.checked_part(hosts, pending.conditions)
+
         search = Search(job, [], {}, pending.time_limit_us)
         for need in needs:
             checked = Need(need.request.without_conditions(), need.count)
+            selected = matching.select(hosts, need.request.conditions)
+            self.work += len(selected) + (len(hosts) - len(selected)) // LOOKUPS_PER_WORK
             search.needs.append(checked)
-            search.hosts[checked] = self.suitable_hosts(job, need.request, hosts)
+            search.hosts[checked] = [host for host in selected if fit(checked.request, host.spec, host.capacity(job))]
         return search

@@ -19,13 +19,15 @@ from ...protocol.messages.quotas import Quota
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.details import REVOCABLE
+from ..constraints import Constraint
 from .facts import HostFacts, Occupant
 from .fit import Misfit, fit
 from .guests import GatheringBook
 from .host import Bundle, Claim, Host
 from .kept_rooms import KeptRooms
+from .matching import MatchingHosts
 from .plans import PlannedStart
-from .queue.demand import ConstraintBudget, Preferences
+from .queue.demand import Preferences
 from .queue.filters import FilterBook
 from .queue.nodes import FrameworkState, QueueEntry, Waiting
 from .queue.quota_book import UNLIMITED, QuotaAccount, QuotaBook
@@ -149,7 +151,7 @@ class SchedulingState:
         """The known frameworks whose tasks may yield for fair share."""
         self.workers: dict[FrameworkId, dict[FrameworkId, None]] = {}
         """For each driver, the known frameworks that name it."""
-        self.constraint_budget = ConstraintBudget()
+        self.matching = MatchingHosts(self._list_conditions)
         self.facts = HostFacts()
         self.readings = HostReadings()
         self.kept = KeptRooms(self.hosts, self.claims, self.tree, self.kinds, self.mark_changed)
@@ -163,6 +165,8 @@ class SchedulingState:
         """When a batch run may find something that time alone has made possible."""
         self.plans: dict[QueueEntry, PlannedStart] = {}
         """The planned starts, as they were when a run last needed them."""
+        self.passed_over: set[str] = set()
+        """The signatures of the searches that have failed since a batch run last reached the end of their queue."""
         self.replan_us: dict[QueueEntry, int] = {}
         """Until when the result of costly planning stands."""
         self.firm: dict[QueueEntry, None] = {}
@@ -180,6 +184,11 @@ class SchedulingState:
         self._aged_us = 0
         self._is_stale = False
         """`totals` differ from those that the tree is ordered by."""
+
+    def _list_conditions(self) -> Iterator[Constraint]:
+        for job in self.tree.jobs():
+            if job.pending is not None:
+                yield from job.pending.conditions
 
     # -- questions
 
@@ -294,13 +303,12 @@ class SchedulingState:
         return not self.is_excluded(job, agent) and not job.has_declined(agent, resources)
 
     def is_excluded(self, job: QueueEntry, agent: AgentId) -> bool:
-        """Whether the agent is known to meet the constraints of none of the job's demands."""
+        """Whether the agent meets the constraints of none of the job's demands."""
         host = self.hosts.get(agent)
         if job.pending is None or host is None:
             return False
 
-        requests = self.constraint_budget.requests_for_one_host(job.pending)
-        results = (fit(request, host.spec, host.capacity(job)) for request in requests)
+        results = (fit(request, host.spec, host.capacity(job)) for request in job.pending.requests)
         return all(result.reason in (Misfit.CONSTRAINT, Misfit.EPHEMERAL) for result in results)
 
     def peer_tasks(self, job: QueueEntry, request: Request) -> Iterator[tuple[Host, Occupant]]:

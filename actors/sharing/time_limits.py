@@ -19,7 +19,7 @@ from ...protocol.senders import Sender
 from ...protocol.validation.time_limits import exceeds, excess_text
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
-from ..inspection.queries import Candidate, View, number_position
+from ..inspection.queries import Candidate, View, are_hosts_checked, number_position, postpone
 from ..leader_state.entries import FrameworkEntry
 from ..leader_state.registry_client import Operation, RegistryClient, request_of
 from ..leader_state.term_tables import TermPart, TermTables
@@ -105,6 +105,8 @@ def _judge_request(view: View, match: Mapping[str, str], after: int) -> Iterable
     is_visible = framework is not None or cluster.access.may_see_role(view.viewer.principal, needs.role)
     if after >= 1 or not is_visible or not (table.roles or table.partitions):
         return []
+    if not are_hosts_checked(view, needs):
+        return postpone()
 
     verdict = table.judge(needs, request.limit_ms, request.partitions)
     refusal = verdict.refusal

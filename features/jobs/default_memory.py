@@ -122,10 +122,10 @@ class MemoryDefaults:
             self._framework.set_timer(MEMORY_SHARE, RETRY_S)
 
     def apply_rows(self, result: QueryResult) -> MemoryAnswer | None:
-        """Store and return an answer; None if its question was answered before."""
+        """Store and return an answer; None if its question was answered before, or the leader has put it off."""
         sent = islice(self._open.items(), MAX_IN_FLIGHT)
         question = next((question for question, operation_id in sent if operation_id == result.operation_id), None)
-        if question is None:
+        if question is None or result.next:
             return None
 
         del self._open[question]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 
@@ -13,7 +14,8 @@ from ...protocol.ids import FrameworkId, OfferId, TaskId
 from ...protocol.messages.agents import Registered, RunTasks
 from ...protocol.messages.containers import ContainerExited, FilesSynced, LaunchContainer
 from ...protocol.messages.executors import LaunchTasks
-from ...protocol.messages.scheduler import Offers
+from ...protocol.messages.scheduler import Decline, Offers, Update
+from ...protocol.messages.values import Demand
 from ...protocol.task_state import TaskState
 from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
@@ -32,6 +34,9 @@ STOOD_STILL_US = 1_000_000
 """A leader without any timer for longer than this has stood still, and the time to answer its offers begins anew."""
 VAIN_BOUND_US = 100_000_000
 """Maximum wait for an update after an agent returns: the longest reconciliation interval plus slack."""
+MAX_DECLINES_PER_HOST = 5
+QUIET_US = 60_000_000
+"""Within this time, a job may decline each host so often although nothing has changed."""
 OPEN = "share"
 """The scheduler core's verdict for an agent that is available to a framework."""
 
@@ -181,6 +186,35 @@ class NobodyIsLeftWaiting(ClusterInvariant):
         if master.cluster.awaits_hosts_after_restore(now_us):  # by Exemption.RESTORE_AWAITS_HOSTS
             return False
         return any(refusal.reason == OPEN for refusal in master.scheduling.explain(framework_id, now_us))
+
+
+class WaitingIsQuiet(ClusterInvariant):
+    """A job that has said what it waits for causes no stream of offers and declines while nothing changes."""
+
+    name = "waiting-is-quiet"
+    looks_at = (Decline, Update, Registered)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._since_us = 0
+        self._declines = Counter[tuple[FrameworkId, tuple[Demand, ...]]]()
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if not isinstance(message, Decline) or event.time_us - self._since_us > QUIET_US:
+            self._since_us = event.time_us
+            self._declines.clear()
+            return
+
+        master = self.leader_on(event.host)
+        job = master.cluster.frameworks.get(message.framework_id) if master is not None else None
+        if master is None or job is None or job.job is None or not job.demands or event.sender != job.address:
+            return
+
+        self._declines[job.framework_id, job.demands] += 1
+        count = self._declines[job.framework_id, job.demands]
+        if count > MAX_DECLINES_PER_HOST * max(1, len(master.cluster.agents)):
+            self.fail(f"{job.info.name} has declined {count} times while nothing changed: {message.text}")
 
 
 class SilenceStarvesNobody(ClusterInvariant):

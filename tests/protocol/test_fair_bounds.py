@@ -9,18 +9,16 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.kills import MAX_ORDERS, KillOrder, KillOrders
-from mesos_actor.actors.scheduling.queue.demand import ConstraintBudget, PendingDemand, Preferences
-from mesos_actor.actors.scheduling.vectors import Kinds
 from mesos_actor.isolation.cgroups.isolator import without_other_huge_pages
 from mesos_actor.isolation.cgroups.limits import Limits
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.fair_bounds import evicted, is_full_for
-from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, Role, TaskId
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, TaskId
 from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.events import ClusterEvent, newest_events
-from mesos_actor.protocol.messages.values import Command, Demand, HugePages
+from mesos_actor.protocol.messages.values import Command, HugePages
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.protocol.access_rules import rule
 
@@ -77,16 +75,3 @@ def test_a_private_launch_has_only_the_huge_pages_that_it_names() -> None:
         named,
         HugePages(1 << 30, 0),
     )
-
-
-def test_costly_constraints_leave_checks_for_other_principals() -> None:
-    budget = ConstraintBudget()
-    budget.renew(30)
-    demands = [Demand(Role("r"), Resources(), 1, constraints=("a==b",))]
-    eve, ann = (PendingDemand(demands, Kinds(), Preferences(name)) for name in ("eve", "ann"))
-
-    def is_checked(pending: PendingDemand) -> bool:
-        return bool(budget.requests_for_one_host(pending)[0].conditions)
-
-    assert sum(is_checked(eve) for _ in range(50)) == 10
-    assert is_checked(ann)

@@ -40,7 +40,7 @@ from mesos_actor.actors.master_parts.membership.agents import Agents
 from mesos_actor.actors.master_parts.offers import ALLOCATION_LATE_US, Offers
 from mesos_actor.actors.master_parts.portions import PortionedWork
 from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.scheduling import Allocation, SchedulerCore
+from mesos_actor.actors.scheduling import Allocation, MatchingHosts, SchedulerCore
 from mesos_actor.features.jobs.batch import order as batch_order
 from mesos_actor.features.jobs.batch.records import Records
 from mesos_actor.features.jobs.batch.state import BatchState
@@ -327,6 +327,12 @@ def the_second_framework_is_passed_over(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         SchedulerCore, "allocate_all", lambda self, now, rng: without_second(self, allocate_all(self, now, rng))
     )
+
+
+def offers_ignore_constraints(patch: pytest.MonkeyPatch) -> None:
+    """The leader takes every host for suitable, and leaves the constraints to the job's scheduler."""
+    patch.setattr(MatchingHosts, "select", lambda _self, hosts, *_: list(hosts))
+    patch.setattr(MatchingHosts, "holds_at", lambda *_: True)
 
 
 def removed_quotas_stay_stored(patch: pytest.MonkeyPatch) -> None:

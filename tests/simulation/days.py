@@ -14,6 +14,7 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.world.plan import SeededPlan
 from mesos_actor.testing import Chances, Run, cluster, workload
+from tests.features.jobs.job_cluster import submit
 from tests.raft.changes import Administrator
 from tests.raft.led_group import led
 from tests.simulation.workloads import HALF_CPU, Holder, Jobs, One, Worker, worker
@@ -128,6 +129,13 @@ def two_share() -> None:
     sim.add_framework(lambda: Jobs(3, 1))
     sim.add_framework(lambda: Jobs(3, 1))
     sim.run(100)
+
+
+def a_job_waits_for_a_rack() -> None:
+    """All hosts are free, and none suits the job."""
+    sim = cluster(agents=3)
+    submit(sim, "batch", {"name": "picky", "task": [{"name": "a", "command": ["true"], "constraints": ["rack=~x.*"]}]})
+    sim.run(130)
 
 
 def many_are_silent() -> None:

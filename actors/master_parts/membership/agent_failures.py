@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from mesos_actor._version import __version__
 
-from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId
+from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId, node_of
 from ....protocol.messages.agents import (
     KillTask,
     Ping,
@@ -68,9 +68,9 @@ CALLS_A_TICK = 100
 """Each call may open a connection, and a handshake costs 2 ms: at most a fifth of a core."""
 CALL_ROUNDS = 3
 """After this many rounds the agents' own links have timed out, and they search for the leader themselves."""
-AGENT_RECOVERY_US = 150
+AGENT_RECOVERY_US = 1_000
 TASK_RECOVERY_US = 15
-"""A new leader's CPU time to register an agent, and each of its tasks (benchmarks/simulated/failover.py)."""
+"""A new leader's CPU time to register an agent, and each of its tasks (benchmarks/cluster/large.py)."""
 MIN_RECOVERY_MS = 1_000
 """A shorter recovery is not announced, because the agents' default back-off covers it."""
 LOST_EPHEMERAL_TIMER = "lost-ephemeral"
@@ -113,6 +113,11 @@ def due_kills(agent: AgentEntry) -> list[tuple[FrameworkId, TaskId, int]]:
         del agent.kills[framework, task]  # to the end, so that the others have their turn
         agent.kills[framework, task] = grace_ms
     return due
+
+
+def _can_be_called(ctx: Context, agent: AgentEntry) -> bool:
+    """A master cannot dial an agent that has joined by an invitation, and reaches it only over that agent's link."""
+    return not agent.key_id or bool(ctx.origin_of(node_of(agent.info.address)))
 
 
 class AgentFailures(TermPart):
@@ -165,7 +170,7 @@ class AgentFailures(TermPart):
             if entry.connected:
                 is_in_doubt = self.liveness.missed(agent_id) > 1 or self.is_busy(agent_id)
                 ctx.send(entry.address, replace(here, is_in_doubt=True) if is_in_doubt else here)
-            elif entry.address:
+            elif entry.address and _can_be_called(ctx, entry):
                 ctx.send(entry.address, away)
             if may_blame and entry.connected and (entry.tasks or entry.executors):
                 self._repeat_unconfirmed(ctx, entry)
@@ -268,7 +273,7 @@ class AgentFailures(TermPart):
         """Announce this leader to some of the agents that have not re-registered, so that they register with it."""
         for _ in range(min(CALLS_A_TICK, len(self._calls))):
             agent_id = self._calls.popleft()
-            if agent_id in self.cluster.not_reregistered:
+            if agent_id in self.cluster.not_reregistered and _can_be_called(ctx, self.cluster.agents[agent_id]):
                 ctx.send(self.cluster.agents[agent_id].info.address, Ping(self.term.number, connected=False))
         if self._calls:
             self.timers.arm(ctx, "call", CALL_TICK_US)

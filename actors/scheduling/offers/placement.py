@@ -7,7 +7,7 @@ two gangs cannot deadlock.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 from operator import add, attrgetter, sub
 
@@ -16,6 +16,7 @@ import msgspec
 from ....protocol.resources.bundle import Resources
 from ..fit import fit, orders_to_try
 from ..host import Bundle, Host, trimmed
+from ..matching import LOOKUPS_PER_WORK
 from ..queue.demand import UNLIMITED_BATCH_US, PendingDemand
 from ..queue.nodes import QueueEntry
 from ..queue.quota_book import QuotaAccount
@@ -131,12 +132,12 @@ class Placer:
                 self.work += job.holds
         return self._peers[job]
 
-    def _best_first(self, job: QueueEntry, pending: PendingDemand, hosts: Iterable[Host]) -> list[Host]:
+    def _best_first(self, job: QueueEntry, pending: PendingDemand, hosts: Collection[Host]) -> list[Host]:
         """Each sort keeps the order of the one before among equals, so the last counts most."""
         state = self._state
-        ordered = list(hosts)
-        self.work += len(ordered)
-        if len(ordered) == 1:
+        ordered = state.matching.select(hosts, *(request.conditions for request in pending.requests))
+        self.work += len(ordered) + (len(hosts) - len(ordered) + pending.constraint_count) // LOOKUPS_PER_WORK
+        if len(ordered) <= 1:
             return ordered
 
         shape = pending.size_of(pending.missing_counts)
@@ -244,7 +245,8 @@ class Placer:
             return None
 
         # Plans are costly, so they are made only for a host on which a task would fit without them.
-        requests = self._requests_for_one_host(pending)
+        requests = pending.requests
+        self.work += len(requests) - 1 + pending.is_gang + pending.constraint_count // LOOKUPS_PER_WORK
         counts = self._count_fitting(attempt, requests, host, state.room_in(job, host, offer))
         if not any(counts):
             return None
@@ -266,13 +268,6 @@ class Placer:
         if bundle is not offer and job.has_declined(host.agent_id, bundle[0]):
             return None
         return HostAllocation(host, bundle, counts if pending.is_exact or attempt.is_for_replacements else [])
-
-    def _requests_for_one_host(self, pending: PendingDemand) -> list[Request]:
-        """An offer that is cut to several tasks would be wrong if their constraints were left out."""
-        if pending.is_gang or (pending.is_exact and len(pending.demands) > 1):
-            self.work += len(pending.demands) + pending.constraint_work
-            return pending.requests
-        return self._state.constraint_budget.requests_for_one_host(pending)
 
     def _count_fitting(self, attempt: _Attempt, requests: list[Request], host: Host, room: Room) -> list[int]:
         """For each demand, how many of its missing tasks fit in `room` together with those of the earlier demands."""

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Container, Hashable, Iterator
 from functools import partial
 from itertools import takewhile
 from typing import NamedTuple
@@ -127,7 +127,24 @@ def run(state: SchedulingState, candidates: list[Host], rng: random.Random, budg
     if not state.tree.root.order:
         return []
 
-    current = _Run(state, candidates, budget)
+    first = _Run(state, candidates, budget)
+    offers = _visit_all(first, candidates, rng)
+    if budget < WORK_PER_BATCH:
+        return offers
+    if not first.is_cut_short:
+        state.passed_over.clear()
+        return offers
+
+    # Every run begins at the head of each queue, and would end at the same job. This one goes on behind that job.
+    candidates = list(state.open)
+    deeper = _Run(state, candidates, budget, state.passed_over | first.failed_in_unfinished_queues())
+    offers += _visit_all(deeper, candidates, rng)
+    state.passed_over = deeper.failed_in_unfinished_queues()
+    return offers
+
+
+def _visit_all(current: _Run, candidates: list[Host], rng: random.Random) -> list[Allocation]:
+    state = current.state
     _randomize(state, candidates, rng)
     if state.claims and state.book is not None:
         # The victims have also freed room in a quota, which another job could take on any host.
@@ -187,9 +204,11 @@ class _Turn(NamedTuple):
 
 
 class _Run:
-    """The state of one run."""
+    """The state of one run. The searches of `passed_over` count as failed, and cost nothing."""
 
-    def __init__(self, state: SchedulingState, candidates: list[Host], budget: int) -> None:
+    def __init__(
+        self, state: SchedulingState, candidates: list[Host], budget: int, passed_over: Container[str] = ()
+    ) -> None:
         self.state = state
         self.offers: list[Allocation] = []
         self.owed: OwedRoles | None = None
@@ -198,9 +217,11 @@ class _Run:
         self._placer = Placer(state, candidates, self._backfill)
         self._budget = budget + WORK_PER_AGENT * len(state.hosts)
         self._work: defaultdict[str, int] = defaultdict(int)
-        self._is_cut_short = False
+        self.is_cut_short = False
         self._failed: set[str] = set()
         """The signatures of the searches that have found nothing."""
+        self._failed_by_user: defaultdict[UserNode, set[str]] = defaultdict(set)
+        self._passed_over = passed_over
         self._unplaced_replacements: set[QueueEntry] = set()
         self._beyond_claims: set[QueueEntry] = set()
         """The jobs whose next offer needs a host that they have not claimed."""
@@ -293,7 +314,7 @@ class _Run:
                     self.visit(host, only_reserved=True)
 
         # No event may come for the jobs that the budget has left out, so a run with a larger budget must follow.
-        if self._is_cut_short:
+        if self.is_cut_short:
             state.dirty.update(dict.fromkeys(candidates))
             state.wake_at(state.now_us + DEEP_RUN_US)
 
@@ -362,7 +383,7 @@ class _Run:
 
     def _search_replacements(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
         """The offer for a copy that replaces another. If there is none, room is kept for it before all other jobs."""
-        if job in self._unplaced_replacements or self._is_out_of_work(job.user):
+        if job in self._unplaced_replacements or not self._may_search(job, pending):
             return []
 
         work_before = self._placer.work
@@ -391,16 +412,17 @@ class _Run:
         # Free room only shrinks during a run, so after one search has failed, all equal searches would fail too.
         signature = self.state.search_signature(job)
         if awaits_workers(self.state, job):
-            if not (job.fits_beside_workers or self._is_out_of_work(job.user)):
+            if not job.fits_beside_workers and self._may_search(job, pending):
                 job.fits_beside_workers = bool(self._place(job, pending))
             keeps_place = self.state.now_us - job.waits_since_us < WORKERS_PATIENCE_US
             if keeps_place and job not in self._backfill.blocked:
                 self._backfill.blocked.append(job)
-        elif signature not in self._failed and not self._is_out_of_work(job.user):
-            if parts := self._place(job, pending):
+        elif signature not in self._failed and self._may_search(job, pending):
+            if signature not in self._passed_over and (parts := self._place(job, pending)):
                 return parts
 
             self._failed.add(signature)
+            self._failed_by_user[job.user].add(signature)
             if job not in self._unplaced_replacements:
                 self._backfill.blocked.append(job)
 
@@ -416,11 +438,28 @@ class _Run:
             self._work[job.user.principal] += self._placer.work - work_before
         return parts
 
+    def _may_search(self, job: QueueEntry, pending: PendingDemand) -> bool:
+        """Whether the job's user has work left, and all hosts have been checked against the job's constraints."""
+        matching = self.state.matching
+        while not self._is_out_of_work(job.user):
+            work_before = matching.work
+            is_checked = matching.check(pending.conditions)
+            self._work[job.user.principal] += matching.work - work_before
+            self._placer.work += min(self._budget, matching.work - work_before)  # no user uses up the others' part
+            if is_checked:
+                return True
+        return False
+
+    def failed_in_unfinished_queues(self) -> set[str]:
+        """Return the signatures of the failed searches of the users for whom the budget did not suffice."""
+        unfinished = filter(self._is_out_of_work, self._failed_by_user)
+        return {signature for user in unfinished for signature in self._failed_by_user[user]}
+
     def _is_out_of_work(self, user: UserNode | None = None) -> bool:
         is_out = self._placer.work > FULL_BUDGETS * self._budget
         if user is not None:
             is_out |= self._work[user.principal] > self._budget
-        self._is_cut_short |= is_out
+        self.is_cut_short |= is_out
         return is_out
 
     # -- the order

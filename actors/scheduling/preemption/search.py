@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import random
+from collections import deque
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from functools import cached_property, partial
 from itertools import islice, takewhile
@@ -16,6 +17,7 @@ from ..elastic import count_elastic_work, has_guarantee, is_owed
 from ..facts import Cost, Occupant
 from ..fit import fit, orders_to_try
 from ..host import Host
+from ..matching import LOOKUPS_PER_WORK
 from ..offers.workers import awaits_workers
 from ..planning import Planner
 from ..plans import PlannedStart
@@ -191,16 +193,21 @@ class PreemptionSearch:
         if not needs[0].request.demand.gang:
             needs = justified
 
-        def plan_up_to(cost: Cost, *, is_thorough: bool) -> list[HostPlan]:
+        def plan_up_to(cost: Cost, unseen: deque[Host] | None = None) -> list[HostPlan]:
             make_planner = partial(VictimPlanner, self._snapshot, job, self._offered, cost)
-            return self._plan(job, needs, make_planner, respects_elastic_plans=not guaranteed, is_thorough=is_thorough)
+            return self._plan(job, needs, make_planner, respects_elastic_plans=not guaranteed, unseen=unseen)
 
         # A plan compares only a few hosts. Before a service loses a copy, the others are searched for cheaper victims.
-        hosts = plan_up_to(Cost.NEEDED_COPY, is_thorough=False)
+        hosts = plan_up_to(Cost.NEEDED_COPY)
         while (cost := max(self._costs_of(hosts).values(), default=Cost.BATCH)) > Cost.BATCH:
-            cheaper = plan_up_to(Cost(cost - 1), is_thorough=True)
+            matching_hosts = self._matching_hosts(needs)
+            unseen = deque(matching_hosts[job.searched_hosts.pop(cost, 0) :])
+            cheaper = plan_up_to(Cost(cost - 1), unseen)
             if cheaper and max(self._costs_of(cheaper).values()) < cost:
                 hosts = cheaper
+            elif unseen:
+                job.searched_hosts[cost] = len(matching_hosts) - len(unseen)
+                return None
             elif self._has_victims_on_claimed_hosts(job, needs, Cost(cost - 1)):
                 return None
             else:
@@ -261,6 +268,8 @@ class PreemptionSearch:
             return []
 
         self._snapshot.work += len(pending.demands)
+        if not self._snapshot.check_constraints(pending):
+            return []
         if pending.is_gang:
             return pending.missing()
 
@@ -294,11 +303,11 @@ class PreemptionSearch:
         make_planner: Callable[[], VictimPlanner],
         *,
         respects_elastic_plans: bool,
-        is_thorough: bool = False,
+        unseen: deque[Host] | None = None,
     ) -> list[HostPlan]:
         """The hosts to claim; empty if nothing needs to end, or if that would not help."""
         hosts = self._plan_by_host(
-            job, needs, make_planner, respects_elastic_plans=respects_elastic_plans, is_thorough=is_thorough
+            job, needs, make_planner, respects_elastic_plans=respects_elastic_plans, unseen=unseen
         )
         if hosts or job.account is None or not job.account.role:
             return hosts
@@ -357,18 +366,21 @@ class PreemptionSearch:
         make_planner: Callable[[], VictimPlanner],
         *,
         respects_elastic_plans: bool,
-        is_thorough: bool,
+        unseen: deque[Host] | None,
     ) -> list[HostPlan]:
-        """Plan with victims only on the hosts that get the tasks. `is_thorough`: compare all that the work allows."""
+        """Plan with victims only on the hosts that get the tasks. Of `unseen`, all that the work allows are
+        compared, and removed."""
         count = sum(need.count for need in needs)
         is_gang = needs[0].request.demand.gang
 
         # A gang's search cannot be resumed in the next pass, so it gets a larger budget.
         max_work = self._max_work + WORK_PER_GANG if is_gang else self._max_work
-        if is_thorough:
+        if unseen is not None:
             max_work = self._snapshot.work + WORK_PER_GANG // 2  # a job may need two such searches
-        found = self._candidates(job, make_planner(), needs, max_work, respects_elastic_plans=respects_elastic_plans)
-        candidates = list(islice(found, None if is_thorough else count + SPARE_CANDIDATES))
+        found = self._candidates(
+            job, make_planner(), needs, max_work, unseen, respects_elastic_plans=respects_elastic_plans
+        )
+        candidates = list(islice(found, count + SPARE_CANDIDATES if unseen is None else None))
 
         most_bound = max((need.request for need in needs), key=lambda request: len(request.relations))
         orders = orders_to_try(most_bound, candidates, attrgetter("host.spec")) if is_gang else [candidates]
@@ -383,21 +395,33 @@ class PreemptionSearch:
                 return _host_plans(candidate for candidate in order if candidate.tasks or candidate.victims)
         return []
 
+    def _matching_hosts(self, needs: list[Need]) -> list[Host]:
+        return self._state.matching.select(self._state.hosts.values(), *(need.request.conditions for need in needs))
+
     def _candidates(
-        self, job: QueueEntry, planner: VictimPlanner, needs: list[Need], max_work: int, *, respects_elastic_plans: bool
+        self,
+        job: QueueEntry,
+        planner: VictimPlanner,
+        needs: list[Need],
+        max_work: int,
+        unseen: deque[Host] | None = None,
+        *,
+        respects_elastic_plans: bool,
     ) -> Iterator[Candidate]:
-        """Yield the hosts on which a task fits or has victims, from a random one on, while there is work left."""
+        """Yield the hosts on which a task fits or has victims, while there is work left. They are taken out of
+        `unseen`, or else are all hosts from a random one on."""
         state = self._state
         snapshot = self._snapshot
         assert job.pending is not None
         peers = {need: state.count_peers(job, need.request) for need in needs}
         plans = None
 
-        hosts = list(state.hosts.values())
-        start = self._rng.randrange(len(hosts)) if hosts else 0
-        for host in hosts[start:] + hosts[:start]:
-            if snapshot.work >= max_work:
-                return
+        if unseen is None:
+            unseen = deque(self._matching_hosts(needs))
+            unseen.rotate(-self._rng.randrange(len(unseen)) if unseen else 0)
+            snapshot.work += (len(state.hosts) - len(unseen)) // LOOKUPS_PER_WORK
+        while unseen and snapshot.work < max_work:
+            host = unseen.popleft()
             snapshot.work += len(needs)
             if not self._may_claim(job, host):
                 continue
@@ -408,7 +432,7 @@ class PreemptionSearch:
             if not (holders or has_room or job in state.kept.on(host.agent_id)):
                 continue
 
-            snapshot.work += job.pending.constraint_work
+            snapshot.work += job.pending.constraint_count // LOOKUPS_PER_WORK
             capacity = host.capacity(job)
             windows = state.facts.windows(host.agent_id)
             if any(fit(need.request, host.spec, capacity, peers[need], windows, snapshot.now_us) for need in possible):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from hashlib import blake2b
 from operator import add, sub
@@ -14,14 +13,10 @@ from ....protocol.ids import AgentId, FrameworkId
 from ....protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_SHAPES_PER_ROLE
 from ....protocol.messages.values import Demand
 from ....protocol.validation.time_limits import FREE_GRACE_MS
+from ..matching import MatchingHosts
 from ..request import Need, Request
 from ..vectors import Kinds, Vector, contains, count_fitting
 
-WORK_PER_DEMAND = 2
-WORK_PER_PATTERN = 20
-"""The cost of checking a host against a demand, and against a regular expression. Other constraints cost 1."""
-WORK_PER_BATCH = 40_000
-"""The work of one user's checks between two batch allocations, or for one explanation. A unit is about 1 us."""
 UNLIMITED_BATCH_US = 24 * 3600 * 1_000_000
 """How long a batch's task without a time limit is taken to run."""
 
@@ -47,11 +42,6 @@ class Preferences(msgspec.Struct, frozen=True):
     """If it is preemptible, how many of its tasks never yield."""
     driver: FrameworkId = FrameworkId("")
     """The framework whose workers it runs (offers/workers.py)."""
-
-
-def constraint_work(constraints: Sequence[str]) -> int:
-    """Return the cost of checking one host against the texts of these constraints, in units of about 1 us."""
-    return sum(WORK_PER_PATTERN if "~" in text or "LIKE" in text else 1 for text in constraints)
 
 
 def _without_repetition(demand: Demand) -> Demand:
@@ -81,8 +71,11 @@ def _signature(demands: Sequence[Demand], preferences: Preferences) -> str:
 class PendingDemand:
     """The demand of one framework in one role."""
 
-    def __init__(self, demands: Sequence[Demand], kinds: Kinds, preferences: Preferences) -> None:
+    def __init__(
+        self, demands: Sequence[Demand], kinds: Kinds, preferences: Preferences, matching: MatchingHosts
+    ) -> None:
         self._kinds = kinds
+        self._matching = matching
         self.demands = [_without_repetition(demand) for demand in demands if demand.count > 0][:MAX_SHAPES_PER_ROLE]
         self.is_gang = any(demand.gang for demand in self.demands)
         self.has_workers = self.is_gang and any(demand.for_workers for demand in self.demands)
@@ -95,10 +88,11 @@ class PendingDemand:
         limits_ms = [_longest_stay_ms(demand) for demand in self.demands]
         self.time_limit_us = max(limits_ms, default=0) * 1_000 if all(limits_ms) else 0
         """The longest, because the framework may use an offer for any of its tasks. 0: one has no limit."""
-        self.constraint_work = sum(constraint_work(demand.constraints) for demand in self.demands)
-        """The cost of all constraints for one host."""
         self.use_preferences(preferences)
 
+        self.conditions = tuple(dict.fromkeys(one for request in self._requests for one in request.conditions))
+        """The different constraints of all its demands."""
+        self.constraint_count = sum(len(demand.constraints) for demand in self.demands)
         self.has_ports = any(request.has_ports for request in self._requests)
         """Whether a task is known to need ports."""
         self.needs_ports = not self.is_packed or self.has_ports or any(demand.needs_ports for demand in self.demands)
@@ -130,14 +124,10 @@ class PendingDemand:
                 stay_us=stay_us,
                 is_on_every_host=preferences.is_on_every_host,
                 may_use_unlisted_ports=preferences.may_use_unlisted_ports,
+                matching=self._matching,
             )
             for demand in self.demands
         ]
-
-    @property
-    def payer(self) -> str:
-        """The principal for which the checks of its constraints count."""
-        return self._preferences.principal
 
     @property
     def requests(self) -> list[Request]:
@@ -240,33 +230,3 @@ class PendingDemand:
             if count and len(limits) > 1:
                 vector = tuple([left - count * amount for left, amount in zip(vector, request.shape, strict=True)])
         return counts
-
-
-class ConstraintBudget:
-    """Bounds the time that offers spend on users' constraints, which may be many regular expressions.
-
-    Without these checks, a task for a certain host would be offered random hosts, one per round trip. That is what
-    happens when the budget is used up: no host is excluded, and the frameworks decline. One user may spend the work of
-    a period, and each further user half as much as the last, so nobody can use up the others' part.
-    """
-
-    def __init__(self) -> None:
-        self.renew(WORK_PER_BATCH)
-
-    def renew(self, work: int) -> None:
-        """Begin a new period."""
-        self._left = 2 * work
-        self._spent: Counter[str] = Counter()
-
-    def requests_for_one_host(self, pending: PendingDemand) -> list[Request]:
-        """Charge one host's check, and return the requests; without their conditions if the budget is used up."""
-        if not pending.constraint_work:
-            return pending.requests
-
-        work = WORK_PER_DEMAND * len(pending.demands) + pending.constraint_work
-        if work > self._left - self._spent[pending.payer]:
-            return [request.without_conditions() for request in pending.requests]
-
-        self._left -= work
-        self._spent[pending.payer] += work
-        return pending.requests

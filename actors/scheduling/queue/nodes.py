@@ -138,6 +138,7 @@ class QueueEntry(Node):
         "rests_until_us",
         "role",
         "scopes",
+        "searched_hosts",
         "unanswered",
         "user",
         "waits_since_us",
@@ -183,6 +184,8 @@ class QueueEntry(Node):
         """Whether the last attempt to plan its start found that no waiting would help."""
         self.rests_until_us = 0
         """Until then, a costly search for its gang is not repeated."""
+        self.searched_hosts: dict[int, int] = {}
+        """For each cost of victims, how far an unfinished search for such victims has come among the hosts."""
         self.all_filtered_at = -1
         """The value of `SchedulingState.growth` when filters blocked every agent; valid until `growth` changes."""
 

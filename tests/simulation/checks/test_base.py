@@ -142,6 +142,7 @@ def live_without_a_bug(day: Callable[[], None]) -> None:
             "kills-have-causes",
         ),
         (bugs.the_second_framework_is_passed_over, days.two_share, "nobody-is-left-waiting"),
+        (bugs.offers_ignore_constraints, days.a_job_waits_for_a_rack, "waiting-is-quiet"),
         (bugs.offers_may_stand_unanswered, days.many_are_silent, "silence-starves-nobody"),
         (
             bugs.what_the_leader_before_lost_stays_lost,

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mesos_actor.actors.scheduling import Allocation, SchedulerCore
+from mesos_actor.actors.scheduling import Allocation, MatchingHosts, SchedulerCore
 from mesos_actor.actors.scheduling.queue.demand import PendingDemand, Preferences
 from mesos_actor.actors.scheduling.state import AGING_US
 from mesos_actor.actors.scheduling.vectors import Kinds
@@ -169,7 +169,7 @@ def test_an_agent_that_goes_takes_its_part_of_the_demand_along() -> None:
 
 
 def test_shapes_are_packed_in_the_order_given() -> None:
-    pending = PendingDemand([demand("cpus:3", 2), demand("cpus:1", 5)], Kinds(), Preferences())
+    pending = PendingDemand([demand("cpus:3", 2), demand("cpus:1", 5)], Kinds(), Preferences(), MatchingHosts(tuple))
     pending.cover(A1, (10_000, 0, 0))  # two of three cpus, four of one
     assert pending.is_large_enough((999, 9, 9)) is False
     assert pending.is_large_enough((1_000, 0, 0)) is True
@@ -185,7 +185,7 @@ def test_shapes_are_packed_in_the_order_given() -> None:
 
 def test_shapes_beyond_the_bound_are_not_waited_for() -> None:
     demands = [demand(f"cpus:{number}") for number in range(MAX_SHAPES_PER_ROLE + 1, 0, -1)]
-    pending = PendingDemand(demands, Kinds(), Preferences())
+    pending = PendingDemand(demands, Kinds(), Preferences(), MatchingHosts(tuple))
 
     assert not pending.is_large_enough((1_000, 0, 0))
     assert pending.is_large_enough((2_000, 0, 0))

@@ -1,0 +1,130 @@
+"""Which hosts meet which constraints. A host is checked once against a constraint, and again only when it changes.
+
+Each host has a number, and gets a new one when its attributes change. So a constraint needs only the count of the hosts
+that it has seen, and a bit for each of them. A host's arrival costs nothing until somebody asks.
+
+A hundred patterns on thousands of hosts take seconds. So whoever examines all hosts calls `check` first, pays for that
+work from its own budget, and puts its question off if the checks are not complete.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import reduce
+from operator import and_, or_
+from typing import Protocol, TypeVar
+
+import msgspec
+
+from ...protocol.ids import AgentId
+from ..constraints import Constraint, Operator, Site
+
+WORK_PER_CHECK = 10_000
+"""Bounds one call of `check`. A unit is the look at one host, and takes at most about 2 us."""
+WORK_PER_PATTERN = 4
+"""The further cost of a regular expression, for each different value of its attribute."""
+LOOKUPS_PER_WORK = 16
+"""So many known results are read in the time that a search takes for one host."""
+MAX_UNUSED = 1_000
+"""Constraints that no job has, and numbers of former hosts, are dropped when they outnumber the others by this many."""
+
+
+class _HasAgentId(Protocol):
+    @property
+    def agent_id(self) -> AgentId: ...
+
+
+H = TypeVar("H", bound=_HasAgentId)
+
+
+class _Verdicts(msgspec.Struct, gc=False):
+    checked: int = 0
+    """The hosts with lower numbers have been checked."""
+    unmet: int = 0
+    """Has a bit for each of those that does not meet the constraint."""
+
+
+class MatchingHosts:
+    """`list_used` returns the constraints of all waiting jobs. Nobody's questions push those out of the table."""
+
+    def __init__(self, list_used: Callable[[], Iterable[Constraint]]) -> None:
+        self._list_used = list_used
+        self._sites: list[Site] = []
+        self._numbers: dict[str, int] = {}
+        self._verdicts: dict[Constraint, _Verdicts] = {}
+        self._max_constraints = MAX_UNUSED
+        self.work = 0
+        """The work of all checks so far."""
+
+    def set_host(self, site: Site) -> None:
+        """Add a host, or replace its attributes."""
+        if self._number_of(site) is not None:
+            return
+        self._numbers[site["agent"]] = len(self._sites)
+        self._sites.append(site)
+
+        if len(self._sites) > 2 * len(self._numbers) + MAX_UNUSED:
+            self._sites = [self._sites[number] for number in self._numbers.values()]
+            self._numbers = {kept["agent"]: number for number, kept in enumerate(self._sites)}
+            self._verdicts.clear()
+
+    def remove_host(self, agent_id: AgentId) -> None:
+        self._numbers.pop(agent_id, None)
+
+    def _number_of(self, site: Site) -> int | None:
+        number = self._numbers.get(site["agent"])
+        return number if number is not None and self._sites[number] == site else None
+
+    def check(self, constraints: Iterable[Constraint]) -> bool:
+        """Go on checking the hosts against these constraints. Returns whether all hosts have been checked."""
+        if len(self._verdicts) > self._max_constraints:
+            self._verdicts = {used: self._verdicts[used] for used in self._list_used() if used in self._verdicts}
+            self._max_constraints = 2 * len(self._verdicts) + MAX_UNUSED
+
+        max_work = self.work + WORK_PER_CHECK
+        return all(self._check_one(constraint, max_work) for constraint in constraints)
+
+    def _check_one(self, constraint: Constraint, max_work: int) -> bool:
+        verdicts = self._verdicts.setdefault(constraint, _Verdicts())
+        by_value: dict[str | None, bool] = {}
+        while verdicts.checked < len(self._sites):
+            if self.work >= max_work:
+                return False
+
+            site = self._sites[verdicts.checked]
+            value = site.get(constraint.name)
+            if value not in by_value:
+                by_value[value] = constraint.holds_at(site)
+                if constraint.operator in (Operator.MATCHES, Operator.MATCHES_NOT):
+                    self.work += WORK_PER_PATTERN
+            if not by_value[value]:
+                verdicts.unmet |= 1 << verdicts.checked
+            verdicts.checked += 1
+            self.work += 1
+        return True
+
+    def holds_at(self, constraint: Constraint, site: Site) -> bool:
+        """Like `Constraint.holds_at`, which is asked only about a host that `check` has not seen."""
+        verdicts = self._verdicts.get(constraint)
+        number = self._number_of(site)
+        if verdicts is None or number is None or number >= verdicts.checked:
+            return constraint.holds_at(site)
+        return not verdicts.unmet >> number & 1
+
+    def select(self, hosts: Iterable[H], *alternatives: Sequence[Constraint]) -> list[H]:
+        """Return the hosts without those that are known to meet none of these lists of constraints."""
+        unmet = reduce(and_, map(self._unmet_bits, alternatives))
+        if not unmet:
+            return list(hosts)
+        numbers = self._numbers
+        unknown = len(self._sites)
+        return [host for host in hosts if not unmet >> numbers.get(host.agent_id, unknown) & 1]
+
+    def checked_part(self, hosts: Iterable[H], constraints: Collection[Constraint]) -> list[H]:
+        """Return those of the hosts that have been checked against all of the constraints."""
+        checked = min(self._verdicts.get(constraint, _Verdicts()).checked for constraint in constraints)
+        return [host for host in hosts if self._numbers.get(host.agent_id, checked) < checked]
+
+    def _unmet_bits(self, constraints: Iterable[Constraint]) -> int:
+        known = filter(None, map(self._verdicts.get, constraints))
+        return reduce(or_, (verdicts.unmet for verdicts in known), 0)

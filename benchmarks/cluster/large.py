@@ -2,10 +2,14 @@
 
     python -m benchmarks.cluster.large full [--scale 1] [--minutes 10]
     python -m benchmarks.cluster.large array [--scale 1]
+    python -m benchmarks.cluster.large growth [--scale 1] [--plot FILE]
 
-`full`: three masters, 1,000 hosts of 50 CPUs, 200 users, 50,000 running tasks and 10,000 waiting jobs. Jobs end and
-start, and somebody runs `squeue` every few seconds. Then the leader is killed. Exits with 1 if there was another
-election, a scheduler process was killed, a task was killed or ran twice, or a job is lost.
+`full`: three masters, 5,000 hosts, 200 users, over 100,000 running tasks and 10,000 waiting jobs, a third of them with
+a partition or a feature. Jobs end and start, and somebody runs `squeue` every few seconds. Then the leader is killed.
+Exits with 1 if there was another election, a scheduler process was killed, a task was killed or ran twice, or a job is
+lost.
+
+`growth`: the leader's CPU and memory at five numbers of hosts, when idle and while 30 jobs wait for a host.
 
 `array`: one master, and a million instances of 50 ms on those hosts. Exits with 1 unless all of them finish.
 
@@ -26,16 +30,16 @@ import subprocess
 import sys
 import threading
 import time
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import psutil
 
-from benchmarks.cluster.emulated_agents import stop_agents, wait_until_registered
-from benchmarks.cluster.job_hosts import CPUS
+from benchmarks.emulated.fleet import Fleet
+from benchmarks.emulated.hosts import cpus_of
 from benchmarks.measuring import cpu_s, fresh_cluster, memory_mib, quiet
+from benchmarks.simulated.scale_plot import Curve, plot
 from mesos_actor.features.slurm.shell import inherited, sbatch
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.rows.cluster import StatusRow
@@ -44,18 +48,19 @@ from mesos_actor.runtime.connection import Connection
 from mesos_actor.testing import LocalCluster
 from mesos_actor.transport.security import create_client_key
 
-ROOT = Path(__file__).resolve().parents[2]
-HOSTS = 1_000
+HOSTS = 5_000
 USERS = 200
 WAITING_JOBS = 10_000
 INSTANCES = 1_000_000
 LONG_SHARE = 0.99
 """Of all CPUs, this share runs the long tasks of one array for each user. The rest runs the jobs that come and go."""
 JOB_S = 150
-"""The mean time of a job that comes and goes. At full scale, about three end and start in each second."""
+"""The mean time of a job that comes and goes. At full scale, about eight end and start in each second."""
 SQUEUE_PAUSE_S = 3
 IN_FLIGHT = 25
 LIMIT_S = 900
+LOAD_S = 10
+CONSTRAINTS = ({"partition": "debug"}, {"partition": "batch", "constraint": "gen0"}, {"constraint": "gen1"})
 SCRIPT = b"#!/bin/sh\nsleep 1d\n"
 
 
@@ -66,7 +71,7 @@ class Site:
         assert cluster.key_dir is not None
         self.cluster = cluster
         self.operator = Connection(cluster.masters, cluster.key_dir, timeout_s=LIMIT_S)
-        self.ends_file = cluster.file("ends")
+        self.fleet = Fleet(cluster)
         self.submitted: list[FrameworkId] = []
         self._drafts: dict[str, sbatch.Draft] = {}
 
@@ -74,17 +79,6 @@ class Site:
         for key_dir in self.users:
             (cluster.key_dir / "authorized" / f"{key_dir.name}.pub").write_text(create_client_key(key_dir))
             shutil.copy(cluster.key_dir / "cluster.pub", key_dir)
-
-    @contextlib.contextmanager
-    def hosts(self, count: int) -> Iterator[subprocess.Popen[str]]:
-        command = [sys.executable, "-m", "benchmarks.cluster.job_hosts", self.cluster.masters]
-        command += [str(self.cluster.key_dir), str(count), str(self.ends_file)]
-        process = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        try:
-            wait_until_registered(process)
-            yield process
-        finally:
-            stop_agents([process])
 
     def status(self) -> StatusRow:
         (row,) = self.operator.query("status")
@@ -126,10 +120,8 @@ class Site:
             if part:
                 self.submit(user, [short_job(first + number) for number in range(part)])
 
-    def ends(self, state: str) -> Counter[str]:
-        """Count the tasks of each job that have ended so, according to the hosts."""
-        lines = (line.partition(" ") for line in self.ends_file.read_text().splitlines())
-        return Counter(job for job, _, ended in lines if ended == state)
+    def hosts_cpu_s(self) -> float:
+        return sum(cpu_s(process.pid) for process in self.fleet.processes)
 
     def killed_schedulers(self) -> int:
         return sum(member.err().count(" scheduler_process_failed ") for member in self.cluster.members.values())
@@ -137,7 +129,8 @@ class Site:
 
 def short_job(number: int) -> dict[str, str]:
     duration_s = JOB_S * (1 + number % 7) // 4
-    return {"job-name": f"for{duration_s}000ms", "mem": f"{1 + number % 3}G", "time": ("60", "240")[number % 2]}
+    job = {"job-name": f"for{duration_s}000ms", "mem": f"{1 + number % 3}G", "time": ("60", "240")[number % 2]}
+    return job if number % 3 else job | CONSTRAINTS[number // 3 % len(CONSTRAINTS)]
 
 
 def wait_for(reached: Callable[[], bool]) -> None:
@@ -159,6 +152,7 @@ def measured(site: Site, what: str) -> Iterator[None]:
     pid = site.leader_pid()
     began_s = time.monotonic()
     before_s = {process: cpu_s(process) for process in (pid, *children_of(pid))}
+    hosts_before_s = site.hosts_cpu_s()
     yield
 
     took_s = time.monotonic() - began_s
@@ -167,7 +161,8 @@ def measured(site: Site, what: str) -> Iterator[None]:
     schedulers_s = sum(cpu_s(child) - before_s.get(child, 0) for child in schedulers)
     leader = f"the leader {leader_s / took_s:.0%} of a core and {memory_mib(pid):.0f} MiB"
     below = f"its schedulers {schedulers_s / took_s:.0%} and {sum(map(memory_mib, schedulers)):.0f} MiB"
-    print(f"{what}: {took_s:.0f} s; {leader}; {below}", flush=True)
+    hosts = f"the hosts {(site.hosts_cpu_s() - hosts_before_s) / took_s:.0%}"
+    print(f"{what}: {took_s:.0f} s; {leader}; {below}; {hosts}", flush=True)
 
 
 @contextlib.contextmanager
@@ -195,24 +190,26 @@ def repeated_squeue(site: Site) -> Iterator[None]:
 def keep_queue_full(site: Site, for_s: float) -> None:
     """Submit a job for each that ends, for one user after another."""
     deadline_s = time.monotonic() + for_s
-    replaced = len(site.ends("FINISHED"))
+    replaced = len(site.fleet.count_tasks("FINISHED"))
     for user in itertools.cycle(site.users):
         if time.monotonic() > deadline_s:
             return
         time.sleep(SQUEUE_PAUSE_S)
-        ended = len(site.ends("FINISHED"))
+        ended = len(site.fleet.count_tasks("FINISHED"))
         site.submit_short_jobs(ended - replaced, [user])
         replaced = ended
 
 
-def find_harm(site: Site) -> list[str]:
-    """Compare what the users submitted with what the leader knows and what the hosts have seen."""
+def find_harm(site: Site, arrays: Mapping[str, int]) -> list[str]:
+    """Compare what the users submitted with what the leader knows and what the hosts have seen.
+    `arrays` has the sizes of the jobs with several tasks."""
     known = {row["framework_id"] for row in site.operator.query("frameworks") if row["state"] != "removed"}
-    finished = site.ends("FINISHED")
+    finished = site.fleet.count_tasks("FINISHED")
+    started = site.fleet.count_tasks("STARTED")
     counts = {
         "jobs are lost": len(set(site.submitted) - known - finished.keys()),
-        "jobs ran twice": sum(count > 1 for count in finished.values()),
-        "tasks were killed": site.ends("KILLED").total(),
+        "tasks ran twice": sum(max(0, count - arrays.get(job, 1)) for job, count in started.items()),
+        "tasks were killed": site.fleet.count_tasks("KILLED").total(),
         "scheduler processes were killed": site.killed_schedulers(),
     }
     return [f"{count} {what}" for what, count in counts.items() if count]
@@ -220,40 +217,46 @@ def find_harm(site: Site) -> list[str]:
 
 def full(scale: float, minutes: float) -> list[str]:
     """Return what went wrong."""
-    slots = int(HOSTS * scale) * CPUS
+    hosts = int(HOSTS * scale)
+    slots = sum(map(cpus_of, range(hosts)))
     waiting = int(WAITING_JOBS * scale)
     with fresh_cluster(masters=3) as cluster:
         site = Site(cluster, int(USERS * scale))
         long_tasks = int(slots * LONG_SHARE) // len(site.users)
-        with site.hosts(int(HOSTS * scale)) as hosts:
+        with contextlib.closing(site.fleet):
             first_term = site.status()["term"]
+            with measured(site, f"{hosts:,} hosts join"):
+                site.fleet.grow(hosts)
             with measured(site, f"{long_tasks * len(site.users):,} long tasks start"):
                 for user in site.users:
-                    site.submit(user, [{"array": f"1-{long_tasks}", "mem": "1G", "time": "600"}])
+                    site.submit(
+                        user, [{"array": f"1-{long_tasks}", "mem": "1G", "time": "600", "partition": "batch,debug"}]
+                    )
                 wait_for(lambda: site.running() >= long_tasks * len(site.users))
+            arrays: dict[str, int] = dict.fromkeys(site.submitted, long_tasks)
 
             short_jobs = slots - long_tasks * len(site.users) + waiting
             with measured(site, f"{short_jobs:,} jobs are submitted"):
                 site.submit_short_jobs(short_jobs, site.users)
 
-            ended_before = len(site.ends("FINISHED"))
+            ended_before = len(site.fleet.count_tasks("FINISHED"))
             with measured(site, "jobs end and start"), repeated_squeue(site):
                 keep_queue_full(site, 60 * minutes)
             status = site.status()
-            ended = len(site.ends("FINISHED")) - ended_before
+            ended = len(site.fleet.count_tasks("FINISHED")) - ended_before
             print(f"{ended:,} jobs ended; {site.running():,} of {slots:,} CPUs are busy")
             faults = [] if status["term"] == first_term else ["there was an election"]
 
             psutil.Process(site.leader_pid()).kill()
             killed_s = time.monotonic()
-            wait_until_registered(hosts)
+            site.fleet.await_term(status["term"] + 1)
             print(f"the leader is killed: all hosts are back after {time.monotonic() - killed_s:.0f} s", flush=True)
             time.sleep(JOB_S / 5)  # jobs end meanwhile, so the cluster fills only if the queue moves
             wait_for(lambda: site.running() >= slots - max(1, slots // 1_000))
             print(f"the cluster is full after {time.monotonic() - killed_s:.0f} s")
             if site.status()["term"] > status["term"] + 1:
                 print("that took more than one election")
-            return faults + find_harm(site)
+            return faults + find_harm(site, arrays)
 
 
 def array(scale: float) -> list[str]:
@@ -261,9 +264,44 @@ def array(scale: float) -> list[str]:
     count = int(INSTANCES * scale)
     with fresh_cluster() as cluster:
         site = Site(cluster, 1)
-        with site.hosts(int(HOSTS * scale)), measured(site, f"{count:,} instances"):
-            job = site.run("mesos_actor", "submit", "--name", "for50ms", "--instances", str(count), "--", "true")
-            site.run("mesos_actor", "wait", job.strip())  # fails unless all have finished
+        with contextlib.closing(site.fleet):
+            site.fleet.grow(int(HOSTS * scale))
+            with measured(site, f"{count:,} instances"):
+                job = site.run("mesos_actor", "submit", "--instances", str(count), "--", "for50ms")
+                site.run("mesos_actor", "wait", job.strip())  # fails unless all have finished
+        return ["a scheduler process was killed"] * site.killed_schedulers()
+
+
+def leader_load(site: Site) -> float:
+    """Return the percentage of a core that the leader uses, with its relay and its schedulers."""
+    time.sleep(LOAD_S / 2)  # the last change has its effects first
+    pids = [site.leader_pid(), *children_of(site.leader_pid())]
+    before_s = sum(map(cpu_s, pids))
+    time.sleep(LOAD_S)
+    return 100 * (sum(map(cpu_s, pids)) - before_s) / LOAD_S
+
+
+def growth(scale: float, picture: Path) -> list[str]:
+    """Draw the picture, and return what went wrong."""
+    idle = []
+    waiting = []
+    jobs = [{"partition": "debug", "nodelist": "host0", "cpus-per-task": "8", "mem": f"{gib}G"} for gib in range(1, 32)]
+    with fresh_cluster() as cluster:
+        site = Site(cluster, 1)
+        with contextlib.closing(site.fleet):
+            for fifths in range(1, 6):
+                hosts = int(HOSTS * scale) * fifths // 5
+                site.fleet.grow(hosts)
+                idle.append((hosts, leader_load(site)))
+                site.submit(site.users[0], jobs)
+                waiting.append((hosts, leader_load(site)))
+                site.run("mesos_actor.slurm", "scancel", "--me")
+
+                loads = f"{idle[-1][1]:.0f}% of a core when idle, {waiting[-1][1]:.0f}% while jobs wait"
+                print(f"{hosts:,} hosts: {loads}, {memory_mib(site.leader_pid()):.0f} MiB", flush=True)
+
+        curves = [Curve("idle", idle), Curve("30 different jobs wait for one host", waiting)]
+        picture.write_text(plot(curves, "hosts", "the leader's CPU, % of a core"))
         return ["a scheduler process was killed"] * site.killed_schedulers()
 
 
@@ -272,12 +310,19 @@ def main() -> None:
     scenarios = parser.add_subparsers(dest="scenario", required=True)
     full_parser = scenarios.add_parser("full")
     full_parser.add_argument("--minutes", type=float, default=10)
-    for scenario in (full_parser, scenarios.add_parser("array")):
+    growth_parser = scenarios.add_parser("growth")
+    growth_parser.add_argument("--plot", type=Path, default=Path("docs/leader-cost.svg"))
+    for scenario in (full_parser, growth_parser, scenarios.add_parser("array")):
         scenario.add_argument("--scale", type=float, default=1)
     options = parser.parse_args()
 
     print(quiet(), flush=True)
-    faults = full(options.scale, options.minutes) if options.scenario == "full" else array(options.scale)
+    if options.scenario == "full":
+        faults = full(options.scale, options.minutes)
+    elif options.scenario == "growth":
+        faults = growth(options.scale, options.plot)
+    else:
+        faults = array(options.scale)
     if faults:
         sys.exit("; ".join(faults))
     print("it held")

@@ -1,16 +1,14 @@
-"""Benchmarks the replicated registry: commits, leader failover, agent re-registration after failover, and restarts.
+"""Benchmarks the replicated registry: commits, leader failover, replacement, and restarts.
 
     python -m benchmarks.cluster.registry commits [--commits 20000] [--in-flight 100] [--rounds 3]
     python -m benchmarks.cluster.registry failover [--kills 11] [--silent]
-    python -m benchmarks.cluster.registry reregister [--agents 2000] [--tasks 20000] [--rounds 3]
     python -m benchmarks.cluster.registry replace [--writers 4]
     python -m benchmarks.cluster.registry restart [--entries 100000]
 
 Real processes on loopback, CURVE on, an fdatasync before anything is answered. `commits`: three replicas, commands of
 200 bytes, proposed in the leader's process; compared with the raw disk in the same run. `failover`: three masters;
-SIGKILL of the leader, until another reports that it leads, and until a role's weight was set through it. `reregister`:
-the same with emulated agents that hold tasks, until the last of them is registered with the new leader and a framework
-has an offer from it. `restart`: one replica opens a directory with `--entries` entries, from its log and from a
+SIGKILL of the leader, until another reports that it leads, and until a role's weight was set through it.
+`restart`: one replica opens a directory with `--entries` entries, from its log and from a
 snapshot. `replace`: each of three masters is replaced by a new one, the leader first, while clients that were given
 only the first three keep writing.
 """
@@ -31,15 +29,10 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Sequence
 from pathlib import Path
 
-from benchmarks.cluster.emulated_agents import start_agents, stop_agents
-from benchmarks.measuring import cpu_s, cpu_times_s, fresh_cluster, memory_mib, quiet
-from mesos_actor import Command, Framework, Offer, Status, Task, TaskState
+from benchmarks.measuring import fresh_cluster, quiet
 from mesos_actor.actors.actor import Actor, Context, handles
-from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.features.jobs.placement import fill
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import Address, ClusterId, OperationId, Role, Term, local
 from mesos_actor.protocol.messages.clients import SetRoleWeight
@@ -54,7 +47,6 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.protocol.messages.values import AgentInfo
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.raft.files import DirectoryFiles
 from mesos_actor.raft.log import Journal, read_identity
 from mesos_actor.raft.node import RegistryPort
@@ -70,16 +62,12 @@ from mesos_actor.runtime.local_processes import free_ports
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop import Runtime
 from mesos_actor.runtime.registry_client import change_masters
-from mesos_actor.runtime.session import running
 from mesos_actor.runtime.work_directory import REGISTRY_DIRECTORY
 from mesos_actor.testing import LocalCluster
 from mesos_actor.transport.security import create_cluster_key, load_keys
 from mesos_actor.transport.transport import Deliver, LinkLost, Transport
 from mesos_actor.transport.zmq import ZmqTransport
 
-SMALL = Resources.parse("cpus:0.1;mem:10")
-TRUE = Command(argv=("/bin/true",))
-TASKS_AN_AGENT = 10
 ALONE = 300
 """Number of sequential commits used to measure latency."""
 SETTLE_S = 0.5
@@ -374,97 +362,6 @@ def replace(options: argparse.Namespace) -> None:
         sys.exit(1)
 
 
-# -- all agents with the new leader -----------------------------------------------------------------------------------
-
-
-class Holder(Framework):
-    """Launches tasks that never end, and records when offers from a new leader arrive."""
-
-    roles = ("*",)
-    failover_timeout_s = 3_600
-
-    def __init__(self, tasks: int) -> None:
-        self.left = self.total = tasks
-        self.running: set[str] = set()
-        self.numbers = itertools.count()
-        self.all_run = asyncio.Event()
-        self.offered_s = 0.0
-        self.waiting = False
-        self.offered = asyncio.Event()
-
-    def on_offers(self, offers: Sequence[Offer]) -> None:
-        if self.waiting:
-            self.waiting, self.offered_s = False, time.monotonic()
-            self.offered.set()
-        for offer in offers:
-            bundles, _ = fill(offer.resources, SMALL, 0, min(self.left, TASKS_AN_AGENT))
-            tasks = [Task(task_id=f"t{next(self.numbers)}", resources=b, command=TRUE) for b in bundles]  # type: ignore[arg-type]
-            self.left -= len(tasks)
-            self.accept(offer, tasks, refuse_s=0.0 if self.left else 3_600.0)
-
-    def on_update(self, status: Status) -> None:
-        if status.state is TaskState.RUNNING:
-            self.running.add(status.task_id)
-        elif status.state in TERMINAL:  # on a busy host, an offer can expire before it is accepted
-            self.left += 1
-            if self.left == 1:
-                self.revive()
-        if len(self.running) == self.total:
-            self.all_run.set()
-
-    def on_disconnected(self) -> None:
-        self.waiting = True
-
-
-async def _reregister(options: argparse.Namespace) -> tuple[float, float, float, float]:
-    with fresh_cluster(3) as cluster:
-        agents = start_agents(cluster, options.agents, 4, hold=True)
-        holder = Holder(options.tasks)
-        async with running(holder, cluster.masters, key_dir=cluster.key_dir):
-            await asyncio.wait_for(holder.all_run.wait(), 600)
-            await asyncio.sleep(MasterSettings().ping_interval_ms / 1_000)  # a ping tells agents the cluster's size
-            addresses, keys = credentials(cluster.masters, cluster.key_dir, False)
-            async with Client(addresses, keys, timeout_s=30) as client:
-                leader = cluster.master_at(await client.leader())
-                began, before_s = time.monotonic(), cpu_times_s(cluster)
-                leader.signal(signal.SIGKILL)
-                lines = await asyncio.gather(*(asyncio.to_thread(_ready_line, process) for process in agents))
-                await asyncio.wait_for(holder.offered.wait(), 60)
-                (status,) = await client.query("status")
-                name = cluster.master_at(status["leader"]).name
-                spent_s, rss = (
-                    cpu_s(cluster.members[name].pid) - before_s[name],
-                    memory_mib(cluster.members[name].pid, "Rss"),
-                )
-        stop_agents(agents)
-        if status["tasks"].get("RUNNING") != options.tasks:
-            sys.exit(f"the new leader knows of {status['tasks']}, and {options.tasks} tasks run")
-        return max(lines) - began, holder.offered_s - began, spent_s, rss
-
-
-def _ready_line(process: subprocess.Popen[str]) -> float:
-    """Return the time at which all agents of this process had registered with the next leader."""
-    assert process.stdout is not None
-    word, _, at_s = process.stdout.readline().split()
-    assert word == "ready"
-    return float(at_s)
-
-
-def reregister(options: argparse.Namespace) -> None:
-    took, offered = [], []
-    for _ in range(options.rounds):
-        took_s, offered_s, spent_s, rss = asyncio.run(_reregister(options))
-        took.append(took_s)
-        offered.append(offered_s)
-        print(
-            f"  {options.agents} agents with {options.tasks} tasks: all registered {took_s:.2f} s after the kill, "
-            "first "
-            f"offer {offered_s:.2f} s; the new leader's CPU {spent_s:.2f} s, its RSS {rss:.0f} MiB",
-            flush=True,
-        )
-    print(f"median: {statistics.median(took):.2f} s, first offer {statistics.median(offered):.2f} s")
-
-
 # -- restarts ---------------------------------------------------------------------------------------------------------
 
 
@@ -520,14 +417,9 @@ def main() -> None:
     two.add_argument("--kills", type=int, default=11)
     two.add_argument("--silent", action="store_true", help="freeze the leader, so that its connections stay open")
     two.set_defaults(run=failover)
-    four = kinds.add_parser("reregister")
-    four.add_argument("--agents", type=int, default=2_000)
-    four.add_argument("--tasks", type=int, default=20_000)
-    four.add_argument("--rounds", type=int, default=3)
-    four.set_defaults(run=reregister)
-    five = kinds.add_parser("replace")
-    five.add_argument("--writers", type=int, default=4)
-    five.set_defaults(run=replace)
+    four = kinds.add_parser("replace")
+    four.add_argument("--writers", type=int, default=4)
+    four.set_defaults(run=replace)
     three = kinds.add_parser("restart")
     three.add_argument("--entries", type=int, default=100_000)
     three.set_defaults(run=restart)

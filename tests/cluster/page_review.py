@@ -40,7 +40,7 @@ QUESTIONS: dict[str, tuple[tuple[str | tuple[str, str], ...], str]] = {
     "Why does nightly-etl not get more?": (("nav >> text=Jobs", "text=nightly-etl"), "data is limited to 3600 cpus"),
     "Who leads, and are the masters well?": (("nav >> text=Masters",), "2 of 3 masters answering"),
     "What does cart print now?": ((("#search", "cart.0"), "#found >> text=cart.0.1"), "GET /cart/"),
-    "Why is e0-200 out of service?": ((("#search", "e0-200"), "#found b:text('e0-200')"), "new memory"),
+    "Why is host200 out of service?": ((("#search", "host200"), "#found b:text('host200')"), "new memory"),
 }
 """Question -> (what is clicked, or filled in; the text that answers it)."""
 

@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 import mesos_actor
-from benchmarks.cluster.emulated_agents import start_agents, stop_agents
+from benchmarks.emulated.fleet import Fleet
 from benchmarks.measuring import fresh_cluster
 from mesos_actor import Framework, Resources, command_task
 from mesos_actor.protocol.messages.values import Offer
@@ -39,7 +39,7 @@ class Trainer(Framework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         for offer in offers:
-            share = offer.resources.take(Resources.of(cpus=40, mem=40_000, gpus=8))
+            share = offer.resources.take(Resources.of(cpus=20, mem=40_000, gpus=4))
             if share is None or len(self.tasks) >= 22:
                 self.decline(offer, 600)
             else:
@@ -72,15 +72,15 @@ class Showcase:
         )
 
     def fill(self) -> None:
-        self.command("quota", "set", "data", "--guarantee", "cpus:1000,mem:1000GiB", "--limit", "cpus:3600")
-        self.service("shop", "web/shop", 300, 8)
-        self.service("api", "web/api", 160, 6, constraints=["rack=~r0[2-5]"])
+        self.command("quota", "set", "data", "--guarantee", "cpus:400,mem:400GiB", "--limit", "cpus:1200")
+        self.service("shop", "web/shop", 300, 3)
+        self.service("api", "web/api", 160, 2, constraints=["rack=~r0[2-5]"])
         self.service("cart", "web/shop", 2, 1, command=["sh", "-c", CHATTY], constraints=["hostname==lab-1"])
         crash = 'echo "connecting to db:5432"; echo "password authentication failed for user pay" >&2; exit 3'
         self.service("payments", "web/api", 1, 1, command=["sh", "-c", crash], constraints=["hostname==lab-2"])
-        self.batch("nightly-etl", "data/etl", instances=2_000, cpus=12, mem=9_000, constraints=EMULATED)
-        self.batch("builds", "ci", instances=90, cpus=16, mem=8_000, constraints=["rack=~r0[78]"])
-        self.service("ranking", "ml/serve", 36, 58, constraints=["rack==r01"])  # more copies than the rack has hosts
+        self.batch("nightly-etl", "data/etl", instances=2_000, cpus=4, mem=9_000, constraints=EMULATED)
+        self.batch("builds", "ci", instances=90, cpus=5, mem=8_000, constraints=["rack=~r0[45]"])
+        self.service("ranking", "ml/serve", 36, 28, constraints=["rack==r01"])  # more copies than the rack can hold
         self.batch(
             "encode",
             "media",
@@ -95,7 +95,7 @@ class Showcase:
 
     def break_things(self) -> None:
         self.command("service", "scale", "shop", "320")
-        self.command("cordon", "e0-200", "--reason", "new memory")
+        self.command("cordon", "host200", "--reason", "new memory")
         self.cluster.members["lab-5"].crash()
         leader = self.cluster.master_at(self.rows("status")[0]["leader"])
         follower = "master1" if leader.name == "master0" else "master0"
@@ -112,7 +112,7 @@ def showcase() -> Iterator[str]:
     """Run the cluster and `mesos-actor page`, and yield the page's address."""
     with fresh_cluster(masters=3) as cluster, contextlib.ExitStack() as stack:
         print("starting agents ...", file=sys.stderr)
-        stack.callback(stop_agents, start_agents(cluster, 240, 1, hold=True, rack_size=30))
+        stack.enter_context(contextlib.closing(Fleet(cluster))).grow(240)
         for number in range(1, 6):
             cluster.start_agent(f"lab-{number}", "--attributes", "rack:lab", resources="cpus:7;mem:8192")
         shown = Showcase(cluster)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from benchmarks.cluster.emulated_agents import EmulatedAgent
-from benchmarks.simulated.failover import measure
 from benchmarks.simulated.scale_world import Charged
+from mesos_actor.actors.actor import Context
 from mesos_actor.actors.master_parts.membership import agent_failures
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.agents import RegisterAgent
+from mesos_actor.protocol.messages.base import Message
 from mesos_actor.simulation.build import cluster
 
 
@@ -19,22 +21,27 @@ def no_measured_time(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("announced", [True, False])
 def test_agents_of_a_large_cluster_wait_for_a_slow_leader(monkeypatch: pytest.MonkeyPatch, announced: bool) -> None:
     monkeypatch.setattr(agent_failures, "AGENT_RECOVERY_US", 500_000 * announced)
-    sim = cluster(agents=0, seed=0, invariants=False)
-    master, host = sim.masters[0], sim.world.add_host("agents", node="tcp://10.1.0.1:5051")
-    agents = [EmulatedAgent((master.address,), f"agent{n}", 0, hold=True) for n in range(10)]
-    for agent in agents:
-        host.spawn(agent.name, lambda agent=agent: agent, durable=True)  # type: ignore[misc]
-    host.start()
+    sim = cluster(agents=10, seed=0, invariants=False)
+    master = sim.masters[0]
+    agents = [agent.actor for agent in sim.agents]
     sim.run(6)
 
     master.crash()
     master.start()
     assert master.host.process is not None
     Charged(sim.world, master.host.process, message_us=150_000)
-    before = EmulatedAgent.attempts
+    sent: list[Message] = []
+    send = Context.send
+
+    def note_and_send(ctx: Context, to: Address, message: Message) -> None:
+        sent.append(message)
+        send(ctx, to, message)
+
+    monkeypatch.setattr(Context, "send", note_and_send)
     sim.run(20)
 
-    is_calm = EmulatedAgent.attempts - before <= 2 * len(agents)  # the first request learns the term
+    requests = sum(isinstance(message, RegisterAgent) for message in sent)
+    is_calm = requests <= 2 * len(agents)  # the first request learns the term
     assert (is_calm and all(agent.registration.connected for agent in agents)) == announced
 
 
@@ -46,7 +53,3 @@ def test_a_new_agent_accepts_the_late_reply_to_its_first_request() -> None:
 
     (entry,) = sim.leader.cluster.agents.values()
     assert entry.connected and not entry.reregistered_us
-
-
-def test_the_failover_benchmark_recovers_every_task() -> None:
-    assert measure(agents=10, tasks_per_agent=3, frameworks=2).known_tasks == 30

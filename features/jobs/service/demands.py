@@ -141,6 +141,8 @@ class ServiceDemands:
             for home, at_home in islice(homes.items(), MAX_DEMAND_HOMES):
                 count -= at_home
                 yield replace(demand, count=at_home), (parse_constraint(f"agent=={home}"),)
+            if not anywhere and len(homes) <= MAX_DEMAND_HOMES:
+                return  # there is no choice, for which further candidates would be of use
 
         if count:
             demand = replace(demand, count=count, spread=True, spare=count - anywhere)

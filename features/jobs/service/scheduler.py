@@ -54,6 +54,8 @@ from .volumes import ServiceVolumes
 _WAKE = "wake"
 _SLOW_STOP = "slow-stop"
 _SAMPLE = "sample-"
+VOLUME_REFUSE_S = 300
+"""For an offer that lacks a copy's volume. A refusal does not cover a larger offer, which has the volume."""
 TOGETHER_US = 10_000
 """Copies that end within this interval are handled together."""
 
@@ -178,9 +180,10 @@ class Service(BuiltInFramework):
             if hosts is not None:
                 self._cover(hosts)
                 self._proceed()
-        elif self.state.spec.volumes and self.volumes.apply_rows(result):
-            self.state.uncounted.update(copy.index for copy in self.state.watched())
-            self.declared = None
+        elif self.state.spec.volumes:
+            if self.volumes.apply_rows(result):
+                self.state.uncounted.update(copy.index for copy in self.state.watched())
+                self.declared = None
             self._proceed()
 
     def _cover(self, hosts: dict[AgentId, bool]) -> None:
@@ -256,6 +259,8 @@ class Service(BuiltInFramework):
             elif self.growing.apply_offer(offer):
                 self._declare_demand(now_us)  # first, so that the room is kept from the moment it comes back
                 self.decline(offer, refuse_s=0)
+            elif not unbound and self.volumes.are_in_use(at_home[position]):
+                self.decline(offer, VOLUME_REFUSE_S, why=self._volume_refusal())
             else:
                 self.decline(offer, refuse_s, why=plan.refusals[position] or self._volume_refusal())
         self.state.sites.save(self.persist, self._occupied)

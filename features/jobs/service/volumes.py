@@ -34,6 +34,7 @@ from .identities import CopyIdentities
 from .state import Missing, ServiceState
 from .version import Version
 
+_IN_USE = "the volume is in use, or on offer to another job"
 ASK_AGAIN_US = 5_000_000
 """Interval of the query while a copy is missing."""
 ASK_WHILE_MOVING_US = 500_000
@@ -118,7 +119,7 @@ class ServiceVolumes:
         if result.operation_id != self._query_id:
             return False
 
-        before = (self.may_create, dict(self.homes), self._absent, self.lost())
+        before = (self.may_create, dict(self.homes), self._absent, self.lost(), self._moving)
         rows = [json.loads(row) for row in result.rows]
         self._follow_moves(rows)
         is_whole = not result.next and any(row["state"] == "visible" for row in rows)
@@ -147,7 +148,7 @@ class ServiceVolumes:
             if agents or silent or not is_whole:
                 self._doubts[index] = _doubt(agents, [*silent.values()])
         self.may_create = self._idle_generations.keys() - self.homes.keys() - self._doubts.keys()
-        return bool(self._moving) or before != (self.may_create, self.homes, self._absent, self.lost())
+        return before != (self.may_create, self.homes, self._absent, self.lost(), self._moving)
 
     def _follow_moves(self, rows: Sequence[Mapping[str, Any]]) -> None:
         """Give each copy the home to which its volume has moved, even if the old home is away."""
@@ -276,6 +277,10 @@ class ServiceVolumes:
                 task = launch(copy, version, Spot(offer.agent_id, bundles[0] + volume, ports))
                 yield from launches([task])
 
+    def are_in_use(self, share: Sequence[Missing]) -> bool:
+        """Whether the last offer lacked the volume of each of these copies, so that only a larger one can help."""
+        return {self._obstacles.get(copy.index) for group in share for copy in group.copies} == {_IN_USE}
+
     def _plan_volumes(
         self, offer: Offer, free: Resources, version: Version, copy: Copy
     ) -> tuple[plans.Plan, Resources]:
@@ -305,7 +310,7 @@ class ServiceVolumes:
         if index not in self.homes or (volume_id in self._absent and not offered):
             return plans.creation(free, spec.role, volume_id, table.size_milli, table.name, root=table.disk)
         if not offered:
-            raise InvalidInput("the volume is in use, or on offer to another job")
+            raise InvalidInput(_IN_USE)
         if offered.entries[0].details is not None and offered.entries[0].details.is_mount:
             return []  # it has the size of its disk
 

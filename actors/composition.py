@@ -41,6 +41,7 @@ Event = Literal[
     "identities_declared",  # a service's `FrameworkEntry`, whose `identities` have changed
     "tasks_added",  # none; tasks are sent to an agent, or an agent has registered with some
     "tasks_recalled",  # the `AgentEntry`, a page of the tasks that have ended there, and the offset of their times
+    "agent_left",  # the `AgentEntry` of an agent that has refused a launch because it no longer follows this leader
     "agent_returning",  # the `AgentRecord` of an unreachable agent, before it is admitted again
     "moves_changed",  # an `AgentEntry` with moving volumes that has registered, or has confirmed an operation
     # -- in a leader, from `ClusterState`, which has no `ctx` to pass

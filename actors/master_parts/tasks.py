@@ -54,8 +54,12 @@ class Tasks(TermPart):
     def on_update(self, ctx: Context, agent: AgentEntry, message: Update) -> None:
         """Record and forward an agent's update. If it cannot be forwarded now, the agent retries."""
         status = self._record(ctx, agent, message)
-        if status is not None:
-            self._forward(ctx, agent, Update(message.framework_id, status))
+        if status is None:
+            return
+
+        self._forward(ctx, agent, Update(message.framework_id, status))
+        if status.reason in (Reason.AGENT_DISCONNECTED, Reason.AGENT_STALE_TERM):
+            self.composition.emit("agent_left", ctx, agent)
 
     @handles(ArrayFinished, sender=Sender.AGENT)
     def on_array_finished(self, ctx: Context, agent: AgentEntry, message: ArrayFinished) -> None:

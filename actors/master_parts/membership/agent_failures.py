@@ -39,7 +39,7 @@ from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL, Reason, TaskState
 from ....protocol.validation.hosts import removal_error
 from ...actor import Context, handles
-from ...composition import after_commit, after_refusal, timer
+from ...composition import after_commit, after_refusal, on_event, timer
 from ...conditions import bounded, obstacles
 from ...leader_state.entries import AgentEntry, TaskEntry
 from ...leader_state.failure_detector import SLICES, OutageDetector
@@ -382,6 +382,13 @@ class AgentFailures(TermPart):
             if entry.connected:
                 self.disconnect_agent(ctx, entry)
                 self.journal.add(ctx, "agent-disconnected", "its connection closed", entry.agent_id)
+
+    @on_event("agent_left")
+    def recall_agent(self, ctx: Context, entry: AgentEntry) -> None:
+        """Offer the agent no more until it is back: a job would use up all its attempts there within a second."""
+        if entry.connected:
+            self.disconnect_agent(ctx, entry)
+            ctx.send(entry.address, Ping(self.term.number, connected=False))
 
     def disconnect_agent(self, ctx: Context, entry: AgentEntry) -> None:
         """Stop offers and messages for the agent until it registers again, and start its re-registration window."""

@@ -28,10 +28,12 @@ from ..composition import after_commit, recovers
 from ..leader_state.key_table import KeyFiles
 from ..leader_state.registry_client import Operation, RegistryClient, request_of
 from ..leader_state.term_tables import TermPart, TermTables
-from .authorizer import MAX_NAME_CHARS
+from .authorizer import MAX_NAME_CHARS, MAX_PUSHED_BYTES
 from .job_keys import JobKeys
 from .logins import Logins
 
+JOB_KEY_PUSHED_BYTES = 256 << 10
+"""In place of MAX_PUSHED_BYTES when a key comes or goes with its job, which may happen many times a second."""
 NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rotate the cluster's key, and try again"
 
 
@@ -97,9 +99,16 @@ class Invitations(TermPart):
         self.registry.answer_done(ctx, operation)
 
     @after_commit(AddJobKey)
-    def job_key_added(self, ctx: Context, _operation: Operation, committed: Committed) -> None:
+    def job_key_added(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        """The job's own hosts come first, because a program such as `srun` turns to them as soon as it starts."""
         self._apply(committed)
-        self.logins.publish(ctx)
+        assert isinstance(operation.command, AddJobKey)
+        if job := self.cluster.frameworks.get(operation.command.framework_id):
+            agent_ids = dict.fromkeys(task.agent_id for task in job.tasks.values())
+            agents = filter(None, map(self.cluster.agents.get, agent_ids))
+            self.logins.push(ctx, (agent for agent in agents if agent.connected))
+
+        self.logins.publish(ctx, JOB_KEY_PUSHED_BYTES)
         self.job_keys.watch(ctx)
 
     def _apply(self, committed: Committed) -> None:
@@ -167,5 +176,5 @@ class Invitations(TermPart):
     @after_commit(RemoveKeys)
     def revoked(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         self._apply(committed)
-        self.logins.publish(ctx)
+        self.logins.publish(ctx, MAX_PUSHED_BYTES if operation.requests else JOB_KEY_PUSHED_BYTES)
         self.registry.answer_done(ctx, operation)

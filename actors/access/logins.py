@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import hashlib
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
@@ -42,6 +43,7 @@ from ...protocol.ownership import TRUSTED
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, recovers, timer
+from ..leader_state.entries import AgentEntry
 from ..leader_state.registry_client import Operation, PendingRequest, RegistryClient, request_of
 from ..leader_state.term_tables import TermPart, TermTables
 from .authorizer import MAX_PUSHED_BYTES
@@ -85,11 +87,10 @@ class Logins(TermPart):
     def skip_secret_files(self, _ctx: Context, _record: SecretFilesRecord) -> None:
         """Only the registry needs this record."""
 
-    def publish(self, ctx: Context) -> None:
+    def publish(self, ctx: Context, max_bytes: int = MAX_PUSHED_BYTES) -> None:
         """Tell the agents and the gateways, and plan the next expiry. Call it after each change of the table."""
-        connected = [agent for agent in self.cluster.agents.values() if agent.connected]
-        for agent in connected[: MAX_PUSHED_BYTES // len(msgspec.msgpack.encode(self.table.for_agents))]:
-            agent.send_keys(ctx, self.term.number, self.table)
+        connected = (agent for agent in self.cluster.agents.values() if agent.connected)
+        self.push(ctx, connected, max_bytes)
 
         secrets = self.table.http_secrets
         if secrets != self._published:
@@ -98,6 +99,12 @@ class Logins(TermPart):
 
         if ends_us := self._ends_us():
             self.timers.reset(ctx, "key-expiry", max(0, min(ends_us.values()) - ctx.now_us))
+
+    def push(self, ctx: Context, agents: Iterable[AgentEntry], max_bytes: int = MAX_PUSHED_BYTES) -> None:
+        """Send the table to as many of `agents` as fit in `max_bytes`. The others get it with a launch or a ping."""
+        table_bytes = len(msgspec.msgpack.encode(self.table.for_agents))
+        for agent in islice(agents, max_bytes // table_bytes):
+            agent.send_keys(ctx, self.term.number, self.table)
 
     # -- new secrets
 

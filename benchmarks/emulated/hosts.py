@@ -106,7 +106,7 @@ def main() -> None:
     _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
     zmq.Context.instance().set(zmq.MAX_SOCKETS, 30 * int(count))
-    gc.disable()  # collections would cost more than the agents
+    gc.set_threshold(100_000, 20, 100)  # frequent collections would cost more than the agents
     with open(ledger_file, "a", buffering=1) as ledger:
         asyncio.run(serve(range(int(first), int(first) + int(count)), Token.parse(input()), ledger))
 

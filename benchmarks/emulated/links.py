@@ -31,7 +31,7 @@ class Link:
         self._loop = asyncio.get_running_loop()
         self._deadline = self._loop.call_later(CONNECT_S, owner.lose, node)
 
-        self._socket = zmq.Context.instance().socket(zmq.DEALER)
+        self._socket: zmq.Socket[bytes] = zmq.Context.instance().socket(zmq.DEALER)
         self._socket.curve_serverkey = owner.keys.server_public
         self._socket.curve_publickey = owner.keys.public
         self._socket.curve_secretkey = owner.keys.secret

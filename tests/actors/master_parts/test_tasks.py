@@ -881,3 +881,18 @@ def test_updates_wait_at_the_agent_while_their_owner_has_too_many_bytes_unacknow
         world.deliver(A, Update(framework, status))
 
     assert [one.update_id for one in world.updates()] == ["t.c:0", "t.c:1"]
+
+
+@pytest.mark.parametrize("reason", [Reason.AGENT_DISCONNECTED, Reason.AGENT_STALE_TERM])
+def test_an_agent_that_refuses_launches_because_it_has_left_is_called_back_and_not_offered(reason: Reason) -> None:
+    world = World()
+    agent_id = world.agent()
+    framework = world.framework()
+    world.launch(framework, world.offers(), task("t"))
+
+    world.deliver(A, Update(framework, Status(TaskId("t"), TaskState.DROPPED, Source.AGENT, reason, agent_id=agent_id)))
+
+    assert not world.take(A, Ping)[-1].connected
+    world.advance(6_000)
+    assert [status.state for status in world.updates()] == [TaskState.DROPPED]
+    assert not world.offers()

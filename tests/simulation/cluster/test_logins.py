@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.access import job_keys
+from mesos_actor.actors.access import invitations, job_keys
 from mesos_actor.actors.leader_state.key_table import KeyFiles
 from mesos_actor.actors.problems import members
 from mesos_actor.protocol.ids import OperationId, Principal
@@ -257,3 +257,23 @@ def test_a_restore_ends_links_and_sessions() -> None:
     restore(sim, export(sim), then_s=5)
 
     assert listed(sim) == ["http made", "user joined"]
+
+
+def test_in_a_large_cluster_a_jobs_key_goes_at_once_only_to_the_jobs_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
+    def count_informed_hosts() -> int:
+        state = sim.leader.cluster
+        return sum(agent.keys_digest == state.keys.for_agents.digest for agent in state.agents.values())
+
+    monkeypatch.setattr(invitations, "JOB_KEY_PUSHED_BYTES", 0)
+    sim = cluster(5, agent={"has_keys": True}, master={"ping_interval_ms": 100_000})
+    sim.run(3)
+    join(sim, ANN)
+    submit(sim, "batch", {"name": "b", "task": [{"name": "t", "command": ["sleep", "999"], "credential": True}]}, ANN)
+
+    sim.run(2)
+    assert count_informed_hosts() == 1
+    sim.run(110)
+    assert count_informed_hosts() == 5
+
+    assert ask(sim, "cluster", RevokeKeys(new_id(sim), ANN)).ok
+    assert count_informed_hosts() == 5

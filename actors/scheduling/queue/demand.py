@@ -90,7 +90,7 @@ class PendingDemand:
         """The longest, because the framework may use an offer for any of its tasks. 0: one has no limit."""
         self.use_preferences(preferences)
 
-        self.conditions = tuple(dict.fromkeys(one for request in self._requests for one in request.conditions))
+        self.conditions = tuple(dict.fromkeys(rule for request in self._requests for rule in request.conditions))
         """The different constraints of all its demands."""
         self.constraint_count = sum(len(demand.constraints) for demand in self.demands)
         self.has_ports = any(request.has_ports for request in self._requests)

@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 from typer import Argument, Option
 
-from ...features.job_client.shell.waiting import JobEnd, wait_for_jobs
-from ...features.jobs.shell.lookup import latest_run
+from ...features.job_client.shell.waiting import FirstLook, JobEnd, first_look, wait_for_jobs
 from ...features.jobs.shell.names import find_job
 from ...features.jobs.summary import state_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
@@ -68,15 +67,17 @@ def wait(
     the waiting goes on.
     """
 
-    async def find(client: Client) -> list[JobRow]:
-        return [await latest_run(client, await find_job(client, word)) for word in ids]
+    async def find(client: Client) -> list[FirstLook]:
+        return [await first_look(client, await find_job(client, word)) for word in ids]
 
-    words: dict[str, str] = {job["framework_id"]: word for job, word in zip(cluster.ask(find), ids, strict=True)}
+    found = cluster.ask(find)
+    jobs = {job.framework_id: job for job in found}
+    words = {job.framework_id: word for job, word in zip(found, ids, strict=True)}
     ends: dict[str, JobEnd] = {}
     with activity("waiting") as shown:
         for end in wait_for_jobs(
             cluster,
-            list(words),
+            jobs.values(),
             limit_s=for_s or math.inf,
             output_dir=output_dir,
             failover_timeout_s=failover_timeout_s,

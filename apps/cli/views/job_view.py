@@ -12,7 +12,7 @@ import msgspec
 
 from ....actors.problems.problem import counted, named
 from ....features.jobs.shell.lookup import attempts_of, id_lists, label, read_history, runs_of
-from ....features.jobs.shell.tasks import JobTarget, chosen_tasks, is_live, locate_tasks, newest_tasks
+from ....features.jobs.shell.tasks import JobTarget, chosen_tasks, is_live, locate_tasks, newest_tasks, read_hosts
 from ....features.jobs.summary import CRON_LABEL, count_waiting, has_ended, instance_of, kind_of, outcome_text, state_of
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.task_state import TERMINAL
@@ -205,8 +205,7 @@ async def _add_present_use(client: Client, tasks: Sequence[TaskRow]) -> None:
     from ....runtime.fan_out import fan_out
     from .top_view import read_usage
 
-    hosts = {task["agent_id"] for task in tasks}
-    agents = [agent for agent in await client.query("agents") if agent["agent_id"] in hosts]
+    agents = await read_hosts(client, {task["agent_id"] for task in tasks})
     answers = await fan_out(agents, lambda agent: read_usage(client, agent))
     usage = {row["container_id"]: row for rows in answers for row in rows or ()}
     for task in tasks:

@@ -115,7 +115,7 @@ def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> tuple[lis
 
     lines = []
     fits = True
-    has_hosts = cluster.query("agents") or cluster.query("pools/list")
+    has_hosts = cluster.query("agents/kinds") or cluster.query("pools/list")
     no_hosts = "" if has_hosts else "the cluster has no hosts; see: mesos-actor status"
     for group in (group for group in spec.task if group.chosen()):
         text = obstacle(cluster, spec.role, [group]) or no_hosts

@@ -16,7 +16,6 @@ from ....protocol.rows.jobs import Applied, JobRow
 from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ...jobs.report.record import JobReport
-from ...jobs.shell.lookup import latest_run
 from ...jobs.shell.names import find_job, resolve
 from ...jobs.shell.report import read_report
 from ...jobs.shell.tasks import JobTarget
@@ -31,7 +30,7 @@ from .local_files import checked_batch, with_local_files
 from .logs import LogReader
 from .reruns import draft_of_rerun
 from .results import copy_from_job
-from .waiting import wait_for_jobs
+from .waiting import first_look, wait_for_jobs
 
 
 class Jobs:
@@ -210,10 +209,10 @@ class Job:
             TimeoutError: The time is over. The job goes on.
             MesosActorError: The job has finished, but output files are not in their place.
         """
-        run = self._cluster.ask(partial(latest_run, job=self._read_row()))
+        run = self._cluster.ask(partial(first_look, job=self._read_row()))
         limit_s = math.inf if timeout_s is None else timeout_s
         directory = None if output_dir is None else Path(output_dir)
-        end = next(wait_for_jobs(self._cluster, [run["framework_id"]], limit_s=limit_s, output_dir=directory), None)
+        end = next(wait_for_jobs(self._cluster, [run], limit_s=limit_s, output_dir=directory), None)
         if end is None:
             raise TimeoutError(f"{self.name} ({self.number}) has not ended after {limit_s:g} s")
 

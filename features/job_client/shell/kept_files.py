@@ -16,6 +16,7 @@ from ....runtime.fan_out import fan_out
 from ....runtime.progress import tell
 from ....runtime.removal_text import removal_cause
 from ...jobs.batch.attempts import may_have_written
+from ...jobs.shell.tasks import read_hosts
 
 if TYPE_CHECKING:
     from ....protocol.rows.explanations import KeptFiles
@@ -32,10 +33,9 @@ async def _ask_hosts(
     by_host: dict[AgentId, list[LocatedTask]] = defaultdict(list)
     for task in {task["container_id"]: task for task in tasks if task["container_id"]}.values():
         by_host[task["agent_id"]].append(task)
-    if not by_host:
-        return {}
 
-    addresses = {row["agent_id"]: row["address"] for row in await client.query("agents", {"state": "active"})}
+    hosts = await read_hosts(client, by_host)
+    addresses = {row["agent_id"]: row["address"] for row in hosts if row["state"] == "active"}
     answers: dict[ContainerId, Message] = {}
 
     async def ask(host: AgentId) -> None:
@@ -46,7 +46,7 @@ async def _ask_hosts(
                 return
             answers.update(dict.fromkeys(containers, answer))
 
-    await fan_out(by_host.keys() & addresses.keys(), ask)
+    await fan_out(addresses, ask)
     return answers
 
 

@@ -20,7 +20,7 @@ from ....runtime.progress import tell
 from ....runtime.read_ahead import fan_out_reads
 from ...jobs.report.sums import is_failure
 from ...jobs.shell.names import find_job
-from ...jobs.shell.tasks import JobTarget, chosen_tasks, latest_attempts, newest_tasks, tasks_of
+from ...jobs.shell.tasks import JobTarget, chosen_tasks, latest_attempts, newest_tasks, read_hosts, tasks_of
 from ...jobs.summary import has_ended, instance_of, kind_of
 
 if TYPE_CHECKING:
@@ -154,8 +154,8 @@ class LogReader:
 
     async def _catch_up(self, tasks: Sequence[TaskRow]) -> None:
         """Read the rest of the files whose hosts were away and are back, as after a reboot."""
-        hosts = await self._client.query("agents", {"state": "active"})
-        addresses = {host["agent_id"]: host["address"] for host in hosts}
+        hosts = await read_hosts(self._client, {file.task["agent_id"] for file in self._unread})
+        addresses = {host["agent_id"]: host["address"] for host in hosts if host["state"] == "active"}
         readable = [file for file in self._unread if file.task["agent_id"] in addresses]
         self._unread = [file for file in self._unread if file.task["agent_id"] not in addresses]
         self._silent.clear()

@@ -59,7 +59,7 @@ from ...jobs.batch.state import BatchState
 from ...jobs.hosting.submission import Submission
 from ...jobs.report.origin import rerun_command
 from ...jobs.shell.lookup import read_log
-from ...jobs.shell.tasks import JobTarget, tasks_of_attempt
+from ...jobs.shell.tasks import JobTarget, read_hosts, tasks_of_attempt
 from ...jobs.specs.jobs import BatchSpec, batch_spec
 from ...jobs.specs.placeholders import PLACEHOLDER
 from ...jobs.summary import AGAIN_LABEL, instance_of, is_over
@@ -151,7 +151,8 @@ async def fetch_declared(client: Client, parts: list[AttemptOutput]) -> bool:
     """Fetch the files of `run --output-file`. Returns False, after a note for each, if some are missing."""
     is_whole = True
     silent = set[str]()
-    addresses = {row["agent_id"]: row["address"] for row in await client.query("agents") if row["state"] != "gone"}
+    hosts = await read_hosts(client, {part.task["agent_id"] for part in parts})
+    addresses = {row["agent_id"]: row["address"] for row in hosts if row["state"] != "gone"}
     for part in parts:
         part.task["agent_address"] = addresses.get(part.task["agent_id"], Address(""))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -14,7 +14,7 @@ from ....protocol.messages.jobs import OUTPUT_LABEL
 from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ....runtime.progress import tell
-from ...jobs.shell.lookup import attempts_of, without_skipped
+from ...jobs.shell.lookup import attempts_of, latest_run, without_skipped
 from ...jobs.shell.names import find_job
 from ...jobs.summary import away_s, away_text, is_over
 
@@ -44,9 +44,26 @@ async def when_over(client: Client, framework_id: str, limit_s: float) -> JobRow
     return await client.wait_for(framework_id, "over", limit_s) or await find_job(client, framework_id)
 
 
+class FirstLook(NamedTuple):
+    """A job to wait for, as it was when it was found. One that has ended needs no further question."""
+
+    framework_id: str
+    attempts: list[JobRow]
+
+
+async def first_look(client: Client, job: JobRow) -> FirstLook:
+    """Return what `wait_for_jobs` needs of a job, or of a cron job's latest run. Raises NotFound, Unavailable."""
+    run = await latest_run(client, job)
+    return FirstLook(run["framework_id"], await _attempts_to_watch(client, run))
+
+
+async def _attempts_to_watch(client: Client, job: JobRow) -> list[JobRow]:
+    return await attempts_of(client, job) if is_over(job) else [job]
+
+
 def wait_for_jobs(
     cluster: Connection,
-    framework_ids: Sequence[str],
+    jobs: Iterable[FirstLook],
     *,
     limit_s: float = math.inf,
     output_dir: Path | None = None,
@@ -59,7 +76,7 @@ def wait_for_jobs(
     Unavailable after `failover_timeout_s` without contact.
     """
     deadline_s = time.monotonic() + limit_s
-    watchers = [_JobWatcher(framework_id, output_dir) for framework_id in framework_ids]
+    watchers = [_JobWatcher(job, output_dir) for job in jobs]
     hold_s = 0.0
     while watchers:
         for watcher in list(watchers):
@@ -82,16 +99,17 @@ def wait_for_jobs(
 class _JobWatcher:
     """Follows one job from attempt to attempt."""
 
-    def __init__(self, framework_id: str, output_dir: Path | None) -> None:
-        self._asked_id = framework_id
-        self._watched_id = framework_id
+    def __init__(self, job: FirstLook, output_dir: Path | None) -> None:
+        self._asked_id = job.framework_id
+        self._watched_id = job.framework_id
+        self._ended = job.attempts if all(map(is_over, job.attempts)) else []
         self._output_dir = output_dir
         self._fetched_s = time.monotonic()
         self._has_reported_absence = False
 
     def look(self, cluster: Connection, hold_s: float) -> JobEnd | JobRow:
         """Return the job's end, or after `hold_s` an attempt that is not over."""
-        attempts = cluster.ask(partial(self._read_attempts, hold_s=hold_s))
+        attempts = self._ended or cluster.ask(partial(self._read_attempts, hold_s=hold_s))
         live = next((attempt for attempt in attempts if not is_over(attempt)), None)
         if live is None:
             return JobEnd(self._asked_id, without_skipped(attempts)[-1], self._fetch(cluster, attempts))
@@ -109,7 +127,7 @@ class _JobWatcher:
 
     async def _read_attempts(self, client: Client, hold_s: float) -> list[JobRow]:
         watched = await when_over(client, self._watched_id, hold_s)
-        return await attempts_of(client, watched) if is_over(watched) else [watched]
+        return await _attempts_to_watch(client, watched)
 
     def _fetch(self, cluster: Connection, attempts: list[JobRow]) -> bool:
         if not any(OUTPUT_LABEL in attempt["labels"] for attempt in attempts):

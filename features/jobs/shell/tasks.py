@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from ....protocol.errors import NotFound
@@ -15,6 +15,7 @@ from .lookup import attempts_of, label, latest_run, read_history
 
 if TYPE_CHECKING:
     from ....protocol.rows import Amounts
+    from ....protocol.rows.hosts import HostRow
     from ....protocol.rows.jobs import JobRow
     from ....protocol.rows.tasks import PastTask, TaskRow
 
@@ -79,12 +80,17 @@ def _instance_match(part: str) -> dict[str, str]:
     return {"instance": f"{instance_of(part)},{instance_of(part.removesuffix('.0'))}"}
 
 
+async def read_hosts(client: Client, agent_ids: Collection[AgentId]) -> list[HostRow]:
+    """Return the rows of those of these agents that the leader knows. Raises Unavailable."""
+    if not agent_ids:
+        return []
+    rows = await client.query("agents", {"agent_id": min(agent_ids)} if len(agent_ids) == 1 else {})
+    return [row for row in rows if row["agent_id"] in agent_ids]
+
+
 async def locate_tasks(client: Client, past: Sequence[PastTask]) -> list[TaskRow]:
     """Return rows of the history, which come newest first, in the order of their launches and with their agents."""
-    if not past:
-        return []
-    hosts = {task["agent_id"] for task in past}
-    agents = await client.query("agents", {"agent_id": min(hosts)} if len(hosts) == 1 else {})
+    agents = await read_hosts(client, {task["agent_id"] for task in past})
     addresses = {agent["agent_id"]: agent["address"] for agent in agents if agent["state"] != "gone"}
     return [task_from_history(task, addresses) for task in reversed(past)]
 

@@ -9,10 +9,11 @@ from collections import Counter
 from itertools import groupby
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
-from mesos_actor.features.job_client.shell import logs, output_files, results
+from mesos_actor.features.job_client.shell import kept_files, logs, output_files, results
 from mesos_actor.features.jobs.shell.results import ResultTasks
 from mesos_actor.features.jobs.shell.tasks import JobTarget
 from mesos_actor.isolation.sandbox import list_files, read_files
@@ -188,3 +189,13 @@ def test_an_interrupt_leaves_no_empty_folders_and_the_copy_goes_on(
 
     assert sweep.copy() == sweep.texts
     assert not list(sweep.top.glob("here/*/.*"))
+
+
+def test_a_question_about_one_task_reads_only_its_host(tmp_path: Path) -> None:
+    client = Sweep(tmp_path)
+    client.run(1, 100)
+
+    with mock.patch.object(client, "query", wraps=client.query) as query:
+        asyncio.run(kept_files.describe_files(client, client.tasks))
+
+    query.assert_called_once_with("agents", {"agent_id": "a0"})

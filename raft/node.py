@@ -211,7 +211,8 @@ class RegistryPort:
         self._refused_senders: set[str] = set()
         self._closed = False
         self.on_principals: Callable[[Mapping[bytes, Principal]], None] = lambda _: None
-        """Is called with the registry's public keys when they have changed, on a follower too."""
+        """Gets the registry's live table of public keys when that is a new one, or has lost a key; on a follower too.
+        Set it before `start`."""
         self.room = DiskStatus(lambda: self._outlet.now_us())
 
     # -- the port -----------------------------------------------------------------------------------------------------

@@ -103,7 +103,6 @@ class RegistryState:
         """The public keys of both, with their principals."""
         self.has_withdrawn_keys = True
         """Whether a connection may have lost its principal. The transport sees an added key in the table itself."""
-        """Set when `principals` change, and cleared by whoever follows them."""
         self.access = Access()
         self.live_frameworks = 0
         self.accounts = Accounts()

@@ -65,7 +65,7 @@ from .key_table import KeyTable
 from .master_process import MasterProcess
 from .secret_store import SecretStore
 from .suspects import Suspect
-from .time_limits import TimeLimitTable
+from .time_limits import TimeLimitTable, withheld_constraints
 
 MAX_AWAITED = 10_000
 """Limit on awaited tasks per client, which could invent task ids. The oldest is evicted; its framework learns its state
@@ -188,6 +188,7 @@ class ClusterState:
         self.weights: dict[Role, int] = {}
         self.quotas: dict[Role, Quota] = {}
         self.time_limits = TimeLimitTable(self.agents, scheduling.state.matching)
+        scheduling.state.matching.keep_also(lambda: withheld_constraints(self.frameworks.values()))
 
         # Indexes of `agents` and `frameworks`. A dictionary without values is a set that keeps its order, which a
         # simulation needs in order to repeat itself.

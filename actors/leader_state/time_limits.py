@@ -16,7 +16,7 @@ The rules, in which 0 means for ever:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -27,7 +27,7 @@ from ...protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit
 from ...protocol.messages.values import AgentInfo, Demand, Offer, Task
 from ...protocol.validation.quotas import lineage
 from ...protocol.validation.time_limits import FREE_GRACE_MS, TaskSize, exceeds, excess_text, shortest, task_size
-from ..constraints import parse_constraint
+from ..constraints import Constraint, parse_constraint
 from ..scheduling import MatchingHosts, Peers, Request
 from .entries import AgentEntry, FrameworkEntry, TimeVerdict
 
@@ -205,7 +205,8 @@ class TimeLimitTable:
     def _count_rooms(self, needs: Needs) -> dict[str, int]:
         compared_before = self._compared
         rooms = {membership: self._count_room(needs, hosts) for membership, hosts in self._hosts.items()}
-        if self._compared - compared_before >= MIN_KEPT_COMPARISONS:
+        # Also the second half of a message's work is kept, so that many cheap demands come to an end.
+        if self._compared - compared_before >= MIN_KEPT_COMPARISONS or self._compared > MAX_COMPARED // 2:
             self._rooms[needs] = rooms
         return rooms
 
@@ -270,7 +271,27 @@ class TimeLimitTable:
             for size, limit_ms in limits.declared_defaults_ms.items()
             if exceeds(limit_ms, max_ms if limit_ms else limits.strictest.max_ms)  # a host's end bars only limits
         )
+
+        # A framework that is in no queue gets offers also before its tasks' default is known.
+        if POSTPONED in framework.time_verdicts:
+            too_long = tuple(task_size(demand.shape) for demand in framework.demands if not demand.time_limit_ms)
         return replace(offer, max_time_limit_ms=max_ms, too_long_by_default=too_long)
+
+
+def earlier_verdicts(framework: FrameworkEntry, demands: Sequence[Demand]) -> tuple[TimeVerdict, ...]:
+    """The framework's present verdicts for its new demands; all are POSTPONED unless each demand has one."""
+    pairs = zip(framework.demands, framework.time_verdicts, strict=False)
+    known = {(Needs.of(demand), demand.time_limit_ms): verdict for demand, verdict in pairs}
+    verdicts = tuple(known.get((Needs.of(demand), demand.time_limit_ms), POSTPONED) for demand in demands)
+    return (POSTPONED,) * len(demands) if POSTPONED in verdicts else verdicts
+
+
+def withheld_constraints(frameworks: Iterable[FrameworkEntry]) -> Iterator[Constraint]:
+    """Yield the constraints of the demands that `limited_demands` keeps from the scheduler core."""
+    for framework in frameworks:
+        for demand, verdict in zip(framework.demands, framework.time_verdicts, strict=False):
+            if verdict.refusal or verdict.is_postponed:
+                yield from map(parse_constraint, demand.constraints)
 
 
 def limited_demands(framework: FrameworkEntry) -> Sequence[Demand]:

@@ -31,7 +31,7 @@ from ..constraints import parse_constraint
 from ..leader_state.entries import AgentEntry, FrameworkEntry
 from ..leader_state.offer_table import Outstanding
 from ..leader_state.term_tables import TermPart, TermTables
-from ..leader_state.time_limits import POSTPONED, limited_demands
+from ..leader_state.time_limits import POSTPONED, earlier_verdicts, limited_demands
 from ..scheduling import Allocation
 from ..task_ports import port_owner
 from .sessions import Sessions
@@ -670,12 +670,14 @@ class Offers(TermPart):
     def set_demand(self, ctx: Context, framework: FrameworkEntry, demands: tuple[Demand, ...]) -> str | None:
         """Replace the framework's demands with valid ones. If its team has no room, it has none; returns why."""
         problem = reserve_demand_room(self.cluster, framework, demands)
-        framework.demands = () if problem else demands  # outdated demands could keep all offers from it
+        demands = () if problem else demands  # outdated demands could keep all offers from it
+        limits = self.cluster.time_limits
+        verdicts = limits.judge_demands(demands) if limits.binds(framework) else ()
+        framework.time_verdicts = earlier_verdicts(framework, demands) if POSTPONED in verdicts else verdicts
+        framework.demands = demands
         if framework.job is None:
             self.cluster.changes.note(("framework", framework.framework_id))
 
-        limits = self.cluster.time_limits
-        framework.time_verdicts = limits.judge_demands(framework.demands) if limits.binds(framework) else ()
         self.scheduling.set_demand(framework.framework_id, limited_demands(framework))
         self.stop_awaiting(ctx, framework)
         self.schedule_preemption(ctx)

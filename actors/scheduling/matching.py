@@ -48,13 +48,17 @@ class MatchingHosts:
     """`list_used` returns the constraints of all waiting jobs. Nobody's questions push those out of the table."""
 
     def __init__(self, list_used: Callable[[], Iterable[Constraint]]) -> None:
-        self._list_used = list_used
+        self._lists_of_used = [list_used]
         self._sites: list[Site] = []
         self._numbers: dict[str, int] = {}
         self._verdicts: dict[Constraint, _Verdicts] = {}
         self._max_constraints = MAX_UNUSED
         self.work = 0
         """The work of all checks so far."""
+
+    def keep_also(self, list_used: Callable[[], Iterable[Constraint]]) -> None:
+        """Name the constraints of further waiting jobs."""
+        self._lists_of_used.append(list_used)
 
     def set_host(self, site: Site) -> None:
         """Add a host, or replace its attributes."""
@@ -78,7 +82,8 @@ class MatchingHosts:
     def check(self, constraints: Iterable[Constraint]) -> bool:
         """Go on checking the hosts against these constraints. Returns whether all hosts have been checked."""
         if len(self._verdicts) > self._max_constraints:
-            self._verdicts = {used: self._verdicts[used] for used in self._list_used() if used in self._verdicts}
+            kept = (used for list_used in self._lists_of_used for used in list_used())
+            self._verdicts = {used: self._verdicts[used] for used in kept if used in self._verdicts}
             self._max_constraints = 2 * len(self._verdicts) + MAX_UNUSED
 
         max_work = self.work + WORK_PER_CHECK

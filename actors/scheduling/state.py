@@ -645,6 +645,7 @@ class SchedulingState:
         if job.pending is None or job.role in state.suppressed:
             self.forget_plan(job)
             job.refused_hosts.clear()
+            job.searched_hosts.clear()
         if job.preferences.is_service:
             self._note_replacements(job)
 

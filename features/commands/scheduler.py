@@ -280,7 +280,11 @@ class CommandScheduler(AttendedEngine):
 
         refusal = json.loads(result.rows[0])["refusal"] if result.rows else ""
         for queue, operation_id in self._time_questions.items():
-            if refusal and operation_id == result.operation_id:
+            if operation_id != result.operation_id:
+                continue
+            if result.next and queue.groups:  # the leader has put the answer off
+                self._time_questions[queue] = self._ask_about_time_limit(queue)
+            elif refusal:
                 self._refuse_queue(queue, refusal)
 
     def _refuse_queue(self, queue: PendingQueue, refusal: str) -> None:

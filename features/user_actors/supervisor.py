@@ -251,7 +251,7 @@ class ActorSupervisor(BuiltInFramework):
 
     def on_rows(self, result: QueryResult) -> None:
         needs = self._asked.pop(result.operation_id, None)
-        if needs is None or not (result.rows or self._obstacles.get(needs)):
+        if needs is None or result.next or not (result.rows or self._obstacles.get(needs)):
             return
 
         obstacle = f"for the actor with its worker, {json.loads(result.rows[0])['text']}" if result.rows else ""

@@ -15,7 +15,7 @@ from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.messages.clients import WhoLeads
 from mesos_actor.protocol.messages.questions import Refused
 from mesos_actor.protocol.messages.raft import WatchMasters
-from mesos_actor.protocol.ownership import GONE
+from mesos_actor.protocol.ownership import GONE, SCHEDULERS_PRINCIPAL
 from mesos_actor.transport import key_files
 from mesos_actor.transport.invitations import Joining, Token, has_joined
 from mesos_actor.transport.routing.routes import relay_pass
@@ -133,3 +133,21 @@ def test_a_master_gives_up_dialling_a_joined_agent_and_keeps_its_message_for_it(
 
     assert heard_as(world, agent, master) == "agent:h/1"
     world.run_until(lambda: bool(agent.delivered))
+
+
+@pytest.mark.zmq
+@pytest.mark.parametrize(("name", "warnings"), [("ann", 1), (f"{SCHEDULERS_PRINCIPAL}1", 0)])
+def test_a_withdrawn_key_is_warned_of_unless_it_was_a_scheduler_process(
+    world: ZmqWorld, own: Keys, name: str, warnings: int
+) -> None:
+    keys = Token.new("ann", own, []).keys
+    master = world.listening(own)
+    master.transport.set_temporary_key(keys.public, Principal(name))
+    peer = world.end(keys)
+    assert heard_as(world, peer, master) == name
+
+    master.transport.set_temporary_key(keys.public, None)
+    admit(master, {})
+    world.run_until(lambda: bool(master.lost))
+
+    assert master.transport.counters["link_ended"] == warnings

@@ -215,6 +215,7 @@ class PreemptionSearch:
         if not hosts:
             return None
 
+        job.searched_hosts.clear()  # by its next search, the hosts that it has seen may have other tasks
         broken = [holder for holder, cost in self._costs_of(hosts).items() if cost is Cost.NEEDED_COPY]
         if broken and not guaranteed:
             return None

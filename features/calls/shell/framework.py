@@ -158,8 +158,8 @@ class CallWaits:
             self._report(f"no master answers at {self._masters}; see: mesos-actor status")
 
     def on_fit(self, result: QueryResult) -> None:
-        """Report the reason, given the leader's answer to the query `fit`."""
-        if not self._waiting:
+        """Report the reason, given the leader's answer to the query `fit`. A postponed answer tells nothing."""
+        if not self._waiting or result.next:
             return
         if result.rows:
             self._report(f"for a call with its worker, {json.loads(result.rows[0])['text']}")
@@ -440,7 +440,7 @@ class CallableFramework(BuiltInFramework):
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.tell_id(framework_id)
-        self.query(TimeRequest.QUERY, TimeRequest(self.waits.needs(), None).match(), TimeRequest.QUERY)
+        self._ask_about_time_limit()
         self._memory.ask_again()
         self._ask_about_memory()
         if self.modules is not None:
@@ -783,9 +783,14 @@ class CallableFramework(BuiltInFramework):
         elif name == BACKLOG:
             self._declare_demand()
 
+    def _ask_about_time_limit(self) -> None:
+        self.query(TimeRequest.QUERY, TimeRequest(self.waits.needs(), None).match(), TimeRequest.QUERY)
+
     def on_rows(self, result: QueryResult) -> None:
         if result.operation_id.startswith(MEMORY_SHARE):
             self._apply_memory(result)
+        elif result.operation_id == TimeRequest.QUERY and result.next:  # the leader has put the answer off
+            self._ask_about_time_limit()
         elif result.operation_id == TimeRequest.QUERY:
             self.default_limit_ms = json.loads(result.rows[0])["time_limit_ms"] if result.rows else 0
         elif result.operation_id == POOLS:

@@ -416,6 +416,21 @@ def test_a_new_leader_calls_agents_that_have_not_come_and_no_others() -> None:
     assert len(world.take(where, Ping)) == agent_failures.CALL_ROUNDS - 1
 
 
+def test_a_new_leader_does_not_dial_an_agent_that_has_joined_by_an_invitation() -> None:
+    world = World()
+    ids = [world.agent("plain"), world.agent("invited")]
+    depose(world)
+    world.inbox.clear()
+    lead(world, 3)
+    plain, invited = (world.master.cluster.agents[agent_id] for agent_id in ids)
+    invited.key_id = "0123456789abcdef"
+
+    world.advance(20_000)
+
+    assert world.take(plain.info.address, Ping)
+    assert not world.take(invited.info.address, Ping)
+
+
 def test_agents_are_called_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(agent_failures, "CALLS_A_TICK", 2)
     world = World()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -24,7 +25,9 @@ from mesos_actor.protocol.messages.scheduler import (
 from mesos_actor.protocol.messages.values import AgentInfo, Command, ExecutorInfo, Filters
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.testing import cluster
 from tests.actors.master_world import FOUR, ONE, World, task
+from tests.features.jobs import job_cluster
 
 F, A, CLI = "peer:f/framework", "tcp://a:1/agent", "peer:cli/client"
 
@@ -360,3 +363,16 @@ def test_an_instruction_takes_the_owners_or_the_clusters_key() -> None:
     world.deliver(CLI, Instruct(OperationId("i"), framework, b""), "bob")
 
     assert world.one(CLI, OperationResult).reason == "unauthorized"
+
+
+@pytest.mark.parametrize("field", ["agent_id", "hostname"])
+def test_a_query_for_one_host_builds_one_row(field: str) -> None:
+    sim = cluster(5)
+    sim.run(3)
+    wanted = job_cluster.rows(sim, "agents")[3][field]
+
+    with mock.patch.object(queries, "agent_row", wraps=queries.agent_row) as build:
+        (row,) = job_cluster.rows(sim, "agents", **{field: wanted})
+
+    assert row[field] == wanted
+    assert build.call_count == 1

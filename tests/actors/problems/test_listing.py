@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.problems import obstacles
 from mesos_actor.actors.problems.problem import command
 from mesos_actor.apps.cli.views.status_view import problem_lines
 from mesos_actor.features.job_client.shell.rollouts import why_blocked
@@ -339,3 +340,15 @@ def test_a_lost_copy_is_a_problem_although_it_only_waits_for_a_batch() -> None:
     sim.run(20)
 
     assert ("critical", "service-unplaced", "web has 1 of 2 copies ready") in titles(sim)
+
+
+def test_a_list_that_could_not_examine_all_jobs_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = cluster(agents=1)
+    for cpus in (98, 99):
+        submit(sim, "batch", {"name": "huge", "task": [{"name": "a", "command": ["true"], "cpus": cpus}]})
+    sim.run(3)
+    assert [kind for _, kind, _ in titles(sim)] == ["batch-starved", "batch-starved"]
+
+    monkeypatch.setattr(obstacles, "MAX_WORK", obstacles.WORK_PER_SEARCH)
+
+    assert [kind for _, kind, _ in titles(sim)] == ["batch-starved", "jobs-unexamined"]

@@ -10,15 +10,17 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.framework import command_task
+from mesos_actor.actors.leader_state import time_limits
+from mesos_actor.actors.scheduling import matching
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import FrameworkId, OperationId, Role
-from mesos_actor.protocol.messages.clients import TimeRequest
+from mesos_actor.protocol.messages.clients import Query, QueryResult, TimeRequest
 from mesos_actor.protocol.messages.quotas import TimeLimit, UpdateTimeLimit
 from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.task_state import Reason, TaskState
 from mesos_actor.testing import Run, SimCluster, cluster
-from tests.features.commands.command_bench import FAILED, Bench
-from tests.features.jobs.job_cluster import ask, data_of, instruct, rows, submit
+from tests.features.commands.command_bench import FAILED, FINISHED, Bench
+from tests.features.jobs.job_cluster import answer_to, ask, data_of, instruct, rows, submit
 
 
 def role(name: str, default_s: int = 0, max_s: int = 0) -> TimeLimit:
@@ -220,3 +222,115 @@ def test_only_an_operator_sets_limits_and_only_valid_ones(principal: str, limit:
 
     assert answer.reason == ("invalid" if principal == "cluster" else "unauthorized")
     assert rows(sim, "time-limits") == []
+
+
+# -- while the leader has yet to compare the hosts ---------------------------------------------------------------------
+
+
+def costly(name: str) -> list[str]:
+    """Constraints that all hosts meet."""
+    return [f"rack!={name}{number}" for number in range(3)]
+
+
+@pytest.fixture
+def slow_checks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(matching, "WORK_PER_CHECK", 1)
+    monkeypatch.setattr(matching, "MAX_UNUSED", 3)
+
+
+@pytest.mark.usefixtures("slow_checks")
+@pytest.mark.parametrize(("group", "expected"), [({}, {0: 0}), ({"time_limit": 61}, {0: 61, 2: 61})])
+def test_a_postponed_job_gets_the_same_hosts_and_limits(group: dict[str, Any], expected: dict[int, int]) -> None:
+    sim = partitioned(*SHORT)
+
+    job = submit(sim, "batch", batch({"instances": 3, "constraints": costly("a")} | group))
+    sim.run(12)
+
+    assert limits_by_host(sim, job) == expected
+
+
+@pytest.mark.usefixtures("slow_checks")
+def test_postponed_jobs_do_not_undo_each_others_checks() -> None:
+    sim = partitioned(*SHORT)
+
+    jobs = [submit(sim, "batch", batch({"cpus": 0.1, "constraints": costly(name)})) for name in "abcd"]
+    sim.run(15)
+
+    assert [limits_by_host(sim, job) for job in jobs] == [{0: 0}] * 4
+
+
+def test_a_job_with_more_small_demands_than_one_budget_covers_starts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(time_limits, "MAX_COMPARED", 6)
+    sim = partitioned(*SHORT)
+
+    job = submit(sim, "batch", batch(*({"mem": 32 + number} for number in range(5))))
+    sim.run(10)
+
+    assert limits_by_host(sim, job) == {0: 0}
+
+
+def test_a_job_that_declares_fewer_tasks_is_not_postponed_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = partitioned(*SHORT)
+    job = submit(sim, "batch", batch({"instances": 4, "command": ["sleep", "20"]}))
+    sim.run(3)
+    monkeypatch.setattr(time_limits, "MAX_COMPARED", 0)
+    sim.run(65)
+
+    assert limits_by_host(sim, job) == {0: 0}
+    assert len(rows(sim, "tasks", state="FINISHED")) == 3
+
+
+@pytest.mark.usefixtures("slow_checks")
+def test_a_postponed_command_is_not_cut_short_by_the_default_of_another_partition() -> None:
+    bench = Bench(1, resources="cpus:1;mem:1024")
+    bench.running("sleep", "20", cpus=1)
+    bench.sim.add_agent("cpus:1;mem:1024", {"partition": "debug"})
+    bench.sim.run(3)
+    order(bench.sim, *SHORT)
+
+    run = bench.submit("sleep", "40", mem=32, constraints=costly("a"))
+
+    assert bench.result(run, within_s=65).state is FINISHED
+
+
+@pytest.mark.usefixtures("slow_checks")
+def test_a_postponed_command_starts_soon_on_a_host_that_it_had_to_decline() -> None:
+    bench = Bench(2)
+    order(bench.sim, *SHORT)
+
+    run = bench.submit("true", mem=32, constraints=costly("a"))
+
+    assert bench.result(run, within_s=12).state is FINISHED
+
+
+@pytest.mark.usefixtures("slow_checks")
+def test_a_command_above_the_maximum_fails_also_if_the_answer_is_postponed() -> None:
+    bench = Bench(3)
+    order(bench.sim, role("*", 5, 10))
+
+    result = bench.result(bench.submit("true", time_limit=11, mem=32, constraints=costly("a")), within_s=5)
+
+    assert "maximum of 10s" in result.message
+
+
+@pytest.mark.usefixtures("slow_checks")
+@pytest.mark.parametrize(
+    ("what", "text"), [("fit", "2 cpus"), ("memory-share", "mem_mib"), (TimeRequest.QUERY, "9000")]
+)
+def test_a_query_has_empty_pages_of_bounded_work_until_its_answer(what: str, text: str) -> None:
+    sim = partitioned(role("lab", 9))
+    request = batch_spec(batch({"cpus": 2, "constraints": costly("a")})).task[0].time_request("lab/x")
+    match = request.match() if what == TimeRequest.QUERY else request.needs.match()
+
+    pages: list[tuple[str, ...]] = []
+    after = ""
+    for number in range(1, 10):  # three constraints on three hosts
+        page = answer_to(sim, Query(OperationId("q"), what, match, after), "ann")
+        assert isinstance(page, QueryResult)
+        assert sim.leader.cluster.scheduling.state.matching.work == number
+        assert bool(page.next) != bool(page.rows)
+        pages.append(page.rows)
+        after = page.next
+
+    assert not any(pages[:-1])
+    assert text in pages[-1][0]

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.scheduling.preemption import search
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.testing import SimCluster, cluster
@@ -75,6 +76,30 @@ def test_jobs_take_turns_at_the_one_host_of_many_that_has_batch_tasks() -> None:
 
     assert running(sim, "urgent") == 3
     assert running(sim, "web") == 29
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("batch_hosts", [(), (11,), (0, 1, 11)])
+def test_the_search_for_cheaper_victims_goes_on_in_later_passes(
+    monkeypatch: pytest.MonkeyPatch, batch_hosts: tuple[int, ...], seed: int
+) -> None:
+    monkeypatch.setattr(search, "WORK_PER_GANG", 2)  # one host in a pass
+    monkeypatch.setattr(search, "SPARE_CANDIDATES", 0)
+    sim = cluster(12, resources="cpus:1;mem:2048;ports:[100-199]", seed=seed)
+    sim.run(3)
+    agent_ids = list(sim.leader.cluster.scheduling.state.hosts)
+    for number in batch_hosts:
+        run(sim, "old", 1, constraints=[f"agent=={agent_ids[number]}"])
+    sim.run(3)
+    serve(sim, "web", 12 - len(batch_hosts))
+
+    count = max(1, len(batch_hosts))
+    urge(sim, "batch", count)
+    sim.run(60)
+
+    assert running(sim, "urgent") == count
+    assert running(sim, "old") == 0
+    assert running(sim, "web") == 12 - count
 
 
 @pytest.mark.parametrize(("form", "taken"), [("jobs", 1), ("batch", 1), ("gang", 0)])

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.ids import Address, OperationId, Principal
 from mesos_actor.protocol.keys import key_id
 from mesos_actor.protocol.messages.access import ChangeAccess, Invite, Join, RevokeKeys
 from mesos_actor.protocol.messages.base import Message
@@ -192,3 +193,24 @@ def test_a_hostname_revokes_only_if_it_is_one_agents() -> None:
 
     assert "2 users and agents" in revoke(sim, "twin").text and revoke(sim, "").reason == "invalid"
     assert revoke(sim, "h__1").ok and [row["name"] for row in rows(sim, "cluster", "keys")] == ["twin", "twin"]
+
+
+def test_connections_are_reviewed_after_a_snapshot_and_a_revocation_but_not_after_a_join() -> None:
+    sim = invited("ann", masters=3)
+    master = next(master for master in sim.masters if not master.leads)
+    tables: list[Mapping[bytes, Principal]] = []
+    master.registry.on_principals = tables.append
+
+    master.replica.machine.restore(master.replica.machine.image())
+    sim.run(2)
+    assert [set(table) for table in tables] == [{TOKEN.encode()}]
+
+    join(sim, key(1))
+    sim.run(1)
+    assert len(tables) == 1
+    assert tables[0][key(1).encode()] == "ann"
+
+    revoke(sim, "ann")
+    sim.run(1)
+    assert len(tables) == 2
+    assert tables[1].get(key(1).encode()) != "ann"

@@ -56,7 +56,7 @@ from mesos_actor.protocol.ids import (
     node_of,
 )
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Needs, Query, QueryResult
+from mesos_actor.protocol.messages.clients import Needs, Query, QueryResult, TimeRequest
 from mesos_actor.protocol.messages.containers import REMOVED, FileData, ReadFile
 from mesos_actor.protocol.messages.scheduler import (
     EXPIRED,
@@ -631,6 +631,7 @@ def look(bench: Bench, *obstacles: str) -> None:
     (question,) = sent(bench.timer("user/waits"), Query)
     assert question.what == "fit"
     assert question.match == Needs(Role("*"), Resources.of(cpus=1.1, mem=164)).match()
+    bench.get(QueryResult(question.operation_id, (), "0"))  # a postponed answer tells nothing
     bench.get(QueryResult(question.operation_id, tuple(json.dumps({"text": text}) for text in obstacles)))
 
 
@@ -653,6 +654,15 @@ def test_a_line_says_why_nothing_runs_once(obstacles: list[str], has_pools: bool
 
     assert len(bench.told) == 1
     assert bench.told[0].startswith("no call runs yet: ") and said in bench.told[0]
+
+
+def test_a_postponed_question_about_the_time_limit_is_asked_again() -> None:
+    bench = Bench()
+
+    (question,) = sent(bench.get(QueryResult(OperationId(TimeRequest.QUERY), (), "0")), Query)
+    bench.get(QueryResult(question.operation_id, ('{"time_limit_ms": 5000}',)))
+
+    assert bench.framework.default_limit_ms == 5_000
 
 
 def test_a_master_that_does_not_answer_is_named() -> None:

@@ -135,6 +135,7 @@ class PortCell:
         self.name = name
         self.port = port
         self.urgent = isinstance(port, Urgent) and port.urgent
+        self.hears_of_links = isinstance(port, LinkListener)
         self.flush = port.on_flush if isinstance(port, Batching) else None
         self.started = False
 
@@ -248,7 +249,7 @@ class MessageLoop(ActorSystem):
             self._log("warning", "inbox_full", fields, actor, cause)
 
     def _link_lost(self, node: Node) -> None:
-        listening: list[Cell | PortCell] = [cell for cell in self._ports if isinstance(cell.port, LinkListener)]
+        listening: list[Cell | PortCell] = [cell for cell in self._ports if cell.hears_of_links]
         # The news is queued like a message, so that it comes after what the link has delivered.
         for cell in [*listening, *self.cells.values()]:
             waiting = self._urgent if isinstance(cell, PortCell) and cell.urgent else self._inbox

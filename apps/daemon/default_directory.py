@@ -52,10 +52,10 @@ def shared_state_dir(work_dir: Path) -> Path | None:
     return base if work_dir == base or work_dir.parent == base / HOSTS_DIRECTORY else None
 
 
-def record_host(work_dir: Path, reserve: Reserve) -> None:
-    """Mark a work directory in this user's home as this host's. Raises DiskFull, OSError."""
-    if shared_state_dir(work_dir) and (host := _this_host()) != _read_owner(work_dir):
-        reserve.write(work_dir / HOST_FILE, msgspec.json.encode(host).decode())
+def record_host(work_dir: Path, role_dir: Path, reserve: Reserve) -> None:
+    """Mark a process's part of a work directory in this user's home as this host's. Raises DiskFull, OSError."""
+    if shared_state_dir(work_dir) and (host := _this_host()) != _read_owner(role_dir):
+        reserve.write(role_dir / HOST_FILE, msgspec.json.encode(host).decode())
 
 
 def _user_state_dir(environ: Mapping[str, str]) -> Path:
@@ -71,20 +71,28 @@ def _this_host() -> _Host:
 
 def _choose_directory(base: Path, host: _Host) -> Path:
     directories = [base, *sorted(base.glob(f"{HOSTS_DIRECTORY}/*"))]
-    owners = {directory: owner for directory in directories if (owner := _read_owner(directory))}
-    own = [directory for directory, owner in owners.items() if owner.name == host.name]
-    own += [directory for directory, owner in owners.items() if owner.may_be(host)]
+    owners = {directory: _read_owners(directory) for directory in directories}
+    claims = [(directory, owner) for directory in directories for owner in owners[directory] if owner]
+    own = [directory for directory, owner in claims if owner.name == host.name]
+    own += [directory for directory, owner in claims if owner.may_be(host)]
     if own:
         return own[0]
 
-    # Release 0.5.0 kept the state in `base` itself, and recorded no host.
-    if base not in owners and any(entry.name != HOSTS_DIRECTORY for entry in base.glob("*")):
+    # Release 0.5.0 kept the state in `base` itself, and recorded no host. Its master and agent may be on two hosts.
+    if None in owners[base] and any(entry.name != HOSTS_DIRECTORY for entry in base.glob("*")):
         return base
 
     # A host that was renamed keeps the directory with its former name.
     names = itertools.chain([host.name], (f"{host.name}.{number}" for number in itertools.count(2)))
     candidates = (base / HOSTS_DIRECTORY / name for name in names)
-    return next(directory for directory in candidates if directory not in owners)
+    return next(directory for directory in candidates if not any(owners.get(directory, ())))
+
+
+def _read_owners(work_dir: Path) -> list[_Host | None]:
+    """Return the host of the one-host cluster in `work_dir`, or those of its master and its agent; None if unknown."""
+    if owner := _read_owner(work_dir):
+        return [owner]
+    return [_read_owner(work_dir / role) for role in ("master", "agent") if (work_dir / role).exists()] or [None]
 
 
 def _read_owner(directory: Path) -> _Host | None:

@@ -23,14 +23,14 @@ def base(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "mesos-actor"
 
 
-def start_on(name: str, machine: Location) -> Path:
+def start_on(name: str, machine: Location, role: str = "") -> Path:
     with (
         mock.patch("socket.gethostname", return_value=name),
         mock.patch.object(default_directory, "location_of", return_value=machine),
     ):
         work_dir = default_work_dir(os.environ, is_root=False)
-        work_dir.mkdir(parents=True, exist_ok=True)
-        record_host(work_dir, Reserve(work_dir / "reserve"))
+        (work_dir / role).mkdir(parents=True, exist_ok=True)
+        record_host(work_dir, work_dir / role, Reserve(work_dir / "reserve"))
     return work_dir
 
 
@@ -70,6 +70,20 @@ def test_the_directory_of_the_previous_release_stays_with_its_host(base: Path) -
     assert start_on("first", LAPTOP) == base
     assert start_on("second", SERVER) == base / "by-host/second"
     assert start_on("renamed", LAPTOP) == base
+
+
+@pytest.mark.parametrize("roles", [("master", "agent"), ("agent", "master")])
+def test_two_hosts_that_shared_the_directory_of_the_previous_release_keep_it(
+    base: Path, roles: tuple[str, str]
+) -> None:
+    for role in roles:
+        (base / role).mkdir(parents=True)
+
+    for _ in range(2):
+        assert start_on("first", LAPTOP, roles[0]) == base
+        assert start_on("second", SERVER, roles[1]) == base
+    for name in ("third", "renamed"):
+        assert start_on(name, Location(system="c"), "agent") == base / "by-host/third"
 
 
 def test_a_damaged_record_is_written_anew() -> None:

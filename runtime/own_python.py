@@ -7,8 +7,10 @@ working directory or from a task's variables.
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Mapping
+from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple
@@ -41,9 +43,24 @@ def with_packages(code: str, *packages: str) -> str:
 
 def add_library_path(env: dict[str, str]) -> None:
     """Append this process's LD_LIBRARY_PATH to that of `env`. A Python from `module load` may not start without it."""
-    # The loader also splits at semicolons, and looks up an empty or relative entry in the working directory.
-    entries = os.environ.get(LIBRARY_PATH, "").replace(";", ":").split(":")
-    ours = [entry for entry in entries if entry.startswith("/")]
-    if ours:
+    if ours := _library_folders():
         given = env[LIBRARY_PATH].split(":") if env.get(LIBRARY_PATH) else []
         env[LIBRARY_PATH] = ":".join(dict.fromkeys([*given, *ours]))
+
+
+@cache
+def needed_library_path() -> str:
+    """Return this process's LD_LIBRARY_PATH if it has loaded a library from there, and otherwise an empty text."""
+    folders = _library_folders()
+    if not folders or sys.platform != "linux":
+        return ""
+    mapped = os.fsdecode(Path("/proc/self/maps").read_bytes())
+    names = set(re.findall(r"(?m)/(lib[^/\n]*)$", mapped))
+    is_used = any(os.access(f"{folder}/{name}", os.F_OK) for folder in folders for name in names)
+    return ":".join(folders) if is_used else ""
+
+
+def _library_folders() -> list[str]:
+    # The loader also splits at semicolons, and looks up an empty or relative entry in the working directory.
+    entries = os.environ.get(LIBRARY_PATH, "").replace(";", ":").split(":")
+    return [entry for entry in entries if entry.startswith("/")]

@@ -73,16 +73,25 @@ def shared_wrapper_script() -> bytes:
 
 def _wrapper_script(name_in_python: bytes, name_in_shell: bytes) -> bytes:
     """Return the content of a command's file, given the code that makes its name the first argument."""
+    import shlex
+
+    from ....runtime.own_python import needed_library_path
+
+    libraries = needed_library_path()
     python = os.fsencode(sys.executable)
     shebang = b"#!%b -EPS\n" % python  # -E: a job's PYTHONPATH and PYTHONHOME are meant for its own Python
     has_spaces = len(python.split()) != 1
-    if len(shebang) <= _MAX_LINE_BYTES and not has_spaces:
+    if len(shebang) <= _MAX_LINE_BYTES and not has_spaces and not libraries:
         packages = __file__.rsplit("/", __name__.count(".") + 1)[0]  # the directory that holds `mesos_actor`
         return shebang + _MARK + _PROGRAM % {b"name": name_in_python, b"packages": packages}
 
-    # A shell is the last resort, because dash drops exported functions, such as `module`, from the environment.
-    quoted = python.replace(b"'", b"'\\''")
-    return b"#!/bin/sh\n%bexec '%b' -EP -m mesos_actor.slurm %b \"$@\"\n" % (_MARK, quoted, name_in_shell)
+    # A shell is the last resort, because it is slower. dash drops exported functions, such as `module`, from the
+    # environment. With -p, bash passes them on, and does not run the job's BASH_ENV.
+    shell = b"/bin/bash -p" if os.access("/bin/bash", os.X_OK) else b"/bin/sh"
+    code = f"exec {shlex.quote(sys.executable)} -EP -m mesos_actor.slurm"
+    if libraries:  # many jobs begin with `module purge`
+        code = f'export LD_LIBRARY_PATH="${{LD_LIBRARY_PATH:+$LD_LIBRARY_PATH:}}"{shlex.quote(libraries)}\n{code}'
+    return b'#!%b\n%b%b %b "$@"\n' % (shell, _MARK, os.fsencode(code), name_in_shell)
 
 
 def write_commands(directory: str) -> None:

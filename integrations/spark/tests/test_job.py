@@ -84,3 +84,9 @@ def test_only_the_version_of_these_tests_gets_no_warning() -> None:
 
     assert not on_host.version_warning(tested)
     assert f"tested with {tested}, not with 4.0.1" in on_host.version_warning("4.0.1")
+
+
+@pytest.mark.parametrize("file", ["uv.lock", "lab/pyproject.toml", "pylock.toml"])
+def test_nothing_is_added_to_the_packages_of_a_project(file: str) -> None:
+    job = job_of(f"--requirement {file} app.py")
+    assert job["task"][0]["packages"] == job["service"][0]["packages"] == [file]

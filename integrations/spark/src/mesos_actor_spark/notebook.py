@@ -55,7 +55,8 @@ def session(
         conf: Spark's properties.
         masters: As for `Commands`.
         key_dir: As for `Commands`.
-        options: The keys of a job file, for the executors. Your version of pyspark is added to any `packages`.
+        options: The keys of a job file, for the executors. Your version of pyspark is added to any `packages`,
+            unless they name a project or its lock.
 
     Returns:
         The session. It has no executor until it has work.

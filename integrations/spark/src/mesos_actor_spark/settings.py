@@ -64,6 +64,7 @@ _EXECUTOR_VARIABLES = {
     "spark.executor.extraLibraryPath": "LD_LIBRARY_PATH",
     "spark.local.dir": "SPARK_LOCAL_DIRS",
 }
+_PROJECT_FILE = re.compile(r"(.*/)?(uv\.lock|pylock.*\.toml|pyproject\.toml)")
 _UNIT_BYTES = {"b": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
 
 
@@ -92,7 +93,8 @@ class Settings:
         self._uses_python = uses_python
 
         self.packages = list(requirements)
-        if requirements:
+        is_project = any(_PROJECT_FILE.fullmatch(item) for item in requirements)
+        if requirements and not is_project:  # a project names its own pyspark, and nothing can be added to a lock
             self.packages.append(f"pyspark=={importlib.metadata.version('pyspark')}")
         self.python = self.properties.setdefault("spark.pyspark.python", "python3" if requirements else sys.executable)
 

@@ -169,7 +169,10 @@ def _install_own_packages(directory: Path, folders: list[Path], target: Path) ->
     options = [f"--python={directory}", f"--target={target}", "--no-deps", *mirror.options]
     options += [f"--editable={folder}" for folder in folders]
     with locked(directory.with_name(UV_CACHE), fcntl.LOCK_SH):
-        _uv(directory, mirror, lambda _: None, "pip", "install", *options)
+        try:  # otherwise each task would ask the index for the build backend, and fail while the index is down
+            _uv(directory, mirror, lambda _: None, "pip", "install", "--offline", *options)
+        except OSError:
+            _uv(directory, mirror, lambda _: None, "pip", "install", *options)
 
     # Each task leaves a few files in uv's cache, and no build may come to bound that cache.
     last_eviction = directory / "pyproject.toml"

@@ -57,7 +57,7 @@ def describe_environment(
 def describe_command_environment(packages: list[str]) -> Environment:
     """Return the environment of a command on this host. Raises InvalidInput."""
     wanted = requirements_of(packages)
-    python = wanted.python or VERSION
+    python = wanted.python or wanted.python_range or VERSION
     is_for_workers = python == VERSION or any(map(OURS.match, packages))
     return _describe_build(wanted._replace(python=python), is_for_workers)
 

@@ -47,6 +47,8 @@ class Requirements(NamedTuple):
     """A version, a range of versions or a path, as uv takes them."""
     own_packages: tuple[str, ...] = ()
     """Their folders: relative to the sandbox, or absolute on the task's host."""
+    python_range: str = ""
+    """The versions that the lock in `text` allows."""
 
     def to_packages(self, file: str) -> list[str]:
         """Return the `packages` that mean the same on a host where `file` holds the text."""
@@ -90,7 +92,7 @@ def requirements_of(packages: Sequence[str], workdir: Path | None = None) -> Req
         choices = "a list such as ['numpy'], a requirements file, uv.lock, pyproject.toml, pylock.toml or 'same'"
         raise InvalidInput(f"packages: {error}; give {choices}") from None
     own_packages += [os.path.relpath(folder, workdir.resolve()) if workdir else folder for folder in found.own_packages]
-    return Requirements(found.text, python or found.python, tuple(own_packages))
+    return found._replace(python=python or found.python, own_packages=tuple(own_packages))
 
 
 def _read_lines(lines: list[str], selection: list[str]) -> Requirements:
@@ -98,7 +100,7 @@ def _read_lines(lines: list[str], selection: list[str]) -> Requirements:
     path = Path(file[1]).absolute() if file else None
     if path and path.name in ("uv.lock", "pyproject.toml"):
         project = _read_pylock(_export_project(path, selection), path)
-        return project._replace(python=_pinned_python(path) or project.python)
+        return project._replace(python=_pinned_python(path))
     if selection:
         raise ValueError(f"{selection[0]} needs one uv.lock or pyproject.toml, and no other packages")
     if path and path.suffix in (".lock", ".toml"):
@@ -183,7 +185,9 @@ def _read_pylock(text: str, path: Path) -> Requirements:
         ):
             if "path" in source:
                 source["path"] = str(path.parent / source["path"])
-    return Requirements(PYLOCK + tomli_w.dumps(lock), lock.get("requires-python", ""), own_packages)
+    return Requirements(
+        PYLOCK + tomli_w.dumps(lock), own_packages=own_packages, python_range=lock.get("requires-python", "")
+    )
 
 
 def split_off_pypi(pylock: str) -> tuple[str, str]:

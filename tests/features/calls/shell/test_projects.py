@@ -80,6 +80,12 @@ def test_changed_code_runs_in_the_same_environment() -> None:
     assert Path("lab/uv.lock").exists()
 
 
+def test_a_job_with_only_dependencies_is_defined_as_in_the_previous_release() -> None:
+    """Otherwise `apply` would replace the copies of an unchanged service."""
+    task = with_local_files({"packages": ["lab/pyproject.toml", "--no-emit-workspace"]})
+    assert task["packages"] == [f"pylock.{task['files'][0]['sha256'][:8]}.toml"]
+
+
 def test_a_package_outside_the_workdir_is_named() -> None:
     assert "package in '..' is not installed" in run("train", "lab/pyproject.toml", workdir="lab/words")
 
@@ -155,6 +161,22 @@ def test_the_mirror_is_used_and_its_password_is_written_nowhere() -> None:
     assert [path.name for path in files if b"sesame" in path.read_bytes()] == ["pip.conf"]
     Path("pip.conf").write_text("index-url = http://ann:sesame@host")
     assert "pip.conf is malformed" in run("true", "other")
+
+
+@pytest.mark.usefixtures("mirror")
+def test_only_the_first_task_needs_the_index_for_the_build_backend(monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("lab/pyproject.toml").write_text(
+        'project = {name = "solver", version = "2"}\n'
+        'build-system = {requires = ["solver==1"], build-backend = "backend", backend-path = ["."]}'
+    )
+    wheel = write_wheel(Path("lab"), version=2).name
+    Path("lab/backend.py").write_text(
+        f"import shutil\ndef build_editable(to, *_): shutil.copy({wheel!r}, to); return {wheel!r}"
+    )
+    assert run(ANSWER, "lab/pyproject.toml") == "42"
+
+    monkeypatch.setattr(Guarded, "do_GET", lambda request: request.send_error(403))
+    assert run(ANSWER, "lab/pyproject.toml") == "42"
 
 
 def test_the_index_of_a_job_wins_over_the_mirror(mirror: str) -> None:

@@ -129,7 +129,7 @@ class RuntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
 class PortCell:
     """The runtime state of one port."""
 
-    __slots__ = ("flush", "name", "port", "started", "urgent")
+    __slots__ = ("flush", "hears_of_links", "name", "port", "started", "urgent")
 
     def __init__(self, name: str, port: Port) -> None:
         self.name = name

@@ -31,14 +31,16 @@ class Link:
         self._loop = asyncio.get_running_loop()
         self._deadline = self._loop.call_later(CONNECT_S, owner.lose, node)
 
-        self._socket: zmq.Socket[bytes] = zmq.Context.instance().socket(zmq.DEALER)
-        self._socket.curve_serverkey = owner.keys.server_public
-        self._socket.curve_publickey = owner.keys.public
-        self._socket.curve_secretkey = owner.keys.secret
-        self._socket.reconnect_ivl_max = 1_000
-        self._socket.sndhwm = 0
+        context: zmq.Context[zmq.Socket[bytes]] = zmq.Context.instance()
+        self._socket = context.socket(zmq.DEALER)
+        self._socket.set(zmq.CURVE_SERVERKEY, owner.keys.server_public)
+        self._socket.set(zmq.CURVE_PUBLICKEY, owner.keys.public)
+        self._socket.set(zmq.CURVE_SECRETKEY, owner.keys.secret)
+        self._socket.set(zmq.RECONNECT_IVL_MAX, 1_000)
+        self._socket.set(zmq.SNDHWM, 0)
         events = zmq.EVENT_CONNECTED | zmq.EVENT_DISCONNECTED
-        self._monitor = self._socket.get_monitor_socket(events, f"inproc://{owner.node}{node}/{self._epoch}")
+        endpoint = f"inproc://{owner.node}{node}/{self._epoch}"
+        self._monitor: zmq.Socket[bytes] = self._socket.get_monitor_socket(events, endpoint)
         self._socket.connect(node)
 
         self._loop.add_reader(self._socket.fileno(), self._read_frames)

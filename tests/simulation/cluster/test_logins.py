@@ -260,15 +260,15 @@ def test_a_restore_ends_links_and_sessions() -> None:
 
 
 def test_in_a_large_cluster_a_jobs_key_goes_at_once_only_to_the_jobs_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
-    def count_informed_hosts() -> int:
-        state = sim.leader.cluster
-        return sum(agent.keys_digest == state.keys.for_agents.digest for agent in state.agents.values())
-
     monkeypatch.setattr(invitations, "JOB_KEY_PUSHED_BYTES", 0)
     sim = cluster(5, agent={"has_keys": True}, master={"ping_interval_ms": 100_000})
     sim.run(3)
     join(sim, ANN)
     submit(sim, "batch", {"name": "b", "task": [{"name": "t", "command": ["sleep", "999"], "credential": True}]}, ANN)
+
+    def count_informed_hosts() -> int:
+        state = sim.leader.cluster
+        return sum(agent.keys_digest == state.keys.for_agents.digest for agent in state.agents.values())
 
     sim.run(2)
     assert count_informed_hosts() == 1

@@ -8,7 +8,7 @@ import shutil
 import sys
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 
@@ -44,13 +44,13 @@ def cpu_times_s(cluster: LocalCluster) -> dict[str, float]:
     return {name: cpu_s(pid) for name, pid in pids_of(cluster).items()}
 
 
-def fresh_cluster(masters: int = 1, options: Sequence[str] = (), env: Mapping[str, str] | None = None) -> LocalCluster:
+def fresh_cluster(masters: int = 1, env: Mapping[str, str] | None = None) -> LocalCluster:
     """A cluster with default settings and no agent yet. Its directory is deleted only when the whole benchmark ends: on
     ext4, deleting thousands of sandboxes halves the rate at which new ones are created."""
     directory = Path(tempfile.mkdtemp(prefix="mesos-actor-bench-"))
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     os.sync()
-    return LocalCluster(directory, agents=0, master_count=masters, master_options=options, env=env or {})
+    return LocalCluster(directory, agents=0, master_count=masters, env=env or {})
 
 
 def quiet() -> str:

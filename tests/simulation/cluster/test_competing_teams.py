@@ -187,17 +187,17 @@ def wishes(sim: SimCluster, roles: int, shapes: int, shape: str) -> None:
 
 
 def test_costly_searches_for_gangs_rest_and_shut_out_nobody() -> None:
-    core, shape = build(["cpus:4;mem:400"] * 40, ["first", "second", "third"]), Resources.of(cpus=1)
-    patterns = tuple(f"a=~x|{n}" for n in range(30))
-    for name, constraints in (("first", patterns), ("second", patterns), ("third", ())):
-        core.set_demand(FrameworkId(name), [Demand(Role(name), shape, 2, gang=True, constraints=constraints)])
+    core, shape = build(["cpus:4;mem:400"] * 1_100, ["first", "second", "third"]), Resources.of(cpus=1)
+    for name in ("first", "second"):
+        core.set_demand(FrameworkId(name), [Demand(Role(name), Resources.of(cpus=3), 1_101, gang=True)])
+    core.set_demand(FrameworkId("third"), [Demand(Role("third"), shape, 2, gang=True)])
 
     def served(now_us: int) -> set[str]:
         return {one.role for _ in range(4) for one in core.allocate_all(now_us, random.Random(1))}
 
     assert served(0) == {"third"}
     for host in core.state.hosts.values():
-        core.update_agent(host.agent_id, host.total, Attributes.parse("a:x"))
+        core.update_agent(host.agent_id, Resources.parse("cpus:16;mem:400"), Attributes())
     assert served(1) == set()
     assert served(2_000_000) == {"first", "second"}
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.scheduling import core
+from mesos_actor.actors.scheduling import matching
 from mesos_actor.actors.sharing.host_facts import MasterFacts
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.scoring import Sites
@@ -110,7 +110,7 @@ def test_services_that_start_together_wait_briefly_for_each_others_agents(constr
 @pytest.mark.parametrize("can_check", [True, False], ids=["checked", "work used up"])
 def test_a_task_for_one_host_is_offered_only_that_host(monkeypatch: pytest.MonkeyPatch, can_check: bool) -> None:
     if not can_check:
-        monkeypatch.setattr(core, "WORK_PER_BATCH", 0)
+        monkeypatch.setattr(matching, "WORK_PER_CHECK", 1)
     sim, sent = cluster(agents=12), list[Any]()
     spec = SERVICE | {"instances": 1, "constraints": ["hostname==agent7"], "command": ["sleep", "2"], "backoff": "1s"}
     sim.add_framework(lambda: Service(service_spec(spec)))
@@ -119,7 +119,7 @@ def test_a_task_for_one_host_is_offered_only_that_host(monkeypatch: pytest.Monke
     sim.run(15)
     offered = {one.hostname for message in sent for one in message.offers}
 
-    assert "agent7" in offered and (len(offered) == 1) == can_check
+    assert offered == {"agent7"}
 
 
 def test_why_names_the_constraint_also_for_a_host_that_is_too_small() -> None:

@@ -80,7 +80,7 @@ from ..protocol.messages.containers import (
     ReportSlowStarts,
     SlowContainer,
 )
-from ..protocol.messages.health import LAUNCHER, AcceptResources, CheckHost, has_lasted_too_long
+from ..protocol.messages.health import LAUNCHER, OLD_LAUNCHER, AcceptResources, CheckHost, has_lasted_too_long
 from ..protocol.messages.records import AgentIdentityRecord
 from ..protocol.messages.reload import ApplySettings
 from ..protocol.messages.values import AgentInfo
@@ -380,6 +380,7 @@ class Agent(Actor):
                 ephemeral=settings.ephemeral,
                 ends_us=self.departure.ends_us,
                 work_dir=settings.location.path,
+                has_old_launcher=self._has_old_launcher(),
             ),
             identity.registration,
             identity.agent_id,
@@ -506,7 +507,14 @@ class Agent(Actor):
     @handles(ReportCondition, sender=Sender.PORT)
     def on_report_condition(self, ctx: Context, _sender: Address, message: ReportCondition) -> None:
         """A port reports or clears a problem with this host."""
+        had_old_launcher = self._has_old_launcher()
         self.conditions.apply_report(ctx, message)
+        is_known = self.registration.connected or self.registration.is_searching
+        if is_known and had_old_launcher != self._has_old_launcher():
+            self.registration.find_leader(ctx, at_once=True)  # the leader places tasks by what a registration says
+
+    def _has_old_launcher(self) -> bool:
+        return any(condition.kind == OLD_LAUNCHER for condition in self.conditions.all)
 
     @handles(AcceptResources, sender=Sender.LEADER)
     def on_accept_resources(self, ctx: Context, _sender: Address, _message: AcceptResources) -> None:

@@ -18,7 +18,7 @@ other tasks run. This module only checks that the agent has its attribute; scori
 `>=`, values are compared as text: `3.10` is not `3.1`. Absent attributes are handled as by Mesos' offer constraints
 (include/mesos/scheduler/scheduler.proto, `AttributeConstraint`).
 
-Regular expressions have RE2's syntax.
+`mesos-actor` is the host's release, so `mesos-actor>=0.9` is met by 0.10. Regular expressions have RE2's syntax.
 """
 
 from __future__ import annotations
@@ -27,15 +27,22 @@ import enum
 import re
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
 import msgspec
 
+from ..protocol import releases
 from ..protocol.errors import InvalidInput
 from ..protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
 from ..protocol.messages.values import Demand, Offer
 from ..protocol.resources import text as resource_text
 from ..protocol.resources.bundle import Attribute
 
+if TYPE_CHECKING:
+    from ..protocol.rows.hosts import HostRow
+
+RELEASE = "mesos-actor"
+"""The name under which constraints find a host's release."""
 MAX_PATTERN_CHARS = 256
 MAX_PROGRAM_SIZE = 300
 """Limit on RE2's instructions, and so on its steps for each byte of text (Mesos: 100)."""
@@ -57,7 +64,7 @@ _FIX = (
 MAX_CONSTRAINTS = 100
 """Limit on the constraints of one spec."""
 Site = dict[str, str]
-"""All that constraints can name of an agent: its attributes, `hostname`, `agent` and `isolation`."""
+"""All that constraints can name of an agent: its attributes, `hostname`, `agent`, `isolation` and RELEASE."""
 
 
 @lru_cache(MAX_CACHED)
@@ -108,7 +115,18 @@ def site_of(offer: Offer) -> Site:
         offer: An offer that the framework has received.
     """
     attributes = {attribute.name: attribute.value for attribute in offer.attributes}
-    return attributes | {"hostname": offer.hostname, "agent": offer.agent_id, "isolation": offer.isolation}
+    return attributes | built_in_attributes(offer.hostname, offer.agent_id, offer.isolation, offer.release)
+
+
+def site_of_row(host: HostRow) -> Site:
+    """Like `site_of`, for a row of the query `agents`."""
+    built_in = built_in_attributes(host["hostname"], host["agent_id"], host["isolation"], host["release"])
+    return host["attributes"] | built_in
+
+
+def built_in_attributes(hostname: str, agent_id: str, isolation: str, release: str) -> Site:
+    """Return the part of a site that every host has."""
+    return {"hostname": hostname, "agent": agent_id, "isolation": isolation, RELEASE: release}
 
 
 class Operator(enum.StrEnum):
@@ -171,6 +189,8 @@ class Constraint(msgspec.Struct, frozen=True):
                 return found == self.value
             case Operator.DIFFERS:
                 return found != self.value
+            case Operator.AT_LEAST if self.name == RELEASE:
+                return releases.parse_release(found or "") >= releases.parse_release(self.value)
             case Operator.AT_LEAST:
                 return found is not None and bool(_NUMBER.fullmatch(found)) and float(found) >= float(self.value)
             case Operator.MATCHES:
@@ -186,6 +206,8 @@ class Constraint(msgspec.Struct, frozen=True):
                 return offer.agent_id
             case "isolation":
                 return offer.isolation
+            case name if name == RELEASE:
+                return offer.release
         attribute = offer.attributes.get(self.name)
         return None if attribute is None else attribute.value
 
@@ -223,6 +245,13 @@ KEEPS_LIMITS = Constraint("isolation", Operator.DIFFERS, "process")
 """The constraint for tasks with limits: the agent must be able to enforce them."""
 
 
+def release_constraints(spec: object) -> tuple[Constraint, ...]:
+    """Return what keeps a task off the hosts of the previous release, if its `spec` has a key that is new."""
+    if not releases.find_addition(spec):
+        return ()
+    return (Constraint(RELEASE, Operator.AT_LEAST, str(releases.THIS)),)
+
+
 def first_unmet(constraints: Iterable[Constraint], offer: Offer) -> str | None:
     """Why a task with these constraints cannot use the offer, or None."""
     return next((problem for constraint in constraints if (problem := constraint.matches(offer)) is not None), None)
@@ -237,6 +266,8 @@ def parse_constraint(text: str) -> Constraint:
         operator = Operator.EXISTS_NOT if existence[1] else Operator.EXISTS
         return Constraint(_checked_name(text, existence[2].strip()), operator)
     if minimum := _MINIMUM.fullmatch(text.strip()):
+        if minimum[1].strip() == RELEASE and not any(releases.parse_release(minimum[2])):
+            raise resource_text.invalid("constraint", text, "names no release", f"write {RELEASE}>={releases.THIS}")
         return Constraint(_checked_name(text, minimum[1].strip()), Operator.AT_LEAST, minimum[2])
     written = text
     if marathon := _MARATHON.fullmatch(text.strip().removeprefix("@")):
@@ -254,7 +285,7 @@ def parse_constraint(text: str) -> Constraint:
         raise resource_text.invalid("constraint", text, "has no value", _FIX)
     if operator in (Operator.MATCHES, Operator.MATCHES_NOT):
         return Constraint(name, operator, _checked_pattern(text, value))
-    if name in ("hostname", "agent", "isolation"):
+    if name in ("hostname", "agent", "isolation", RELEASE):
         return Constraint(name, operator, value)
     try:
         return Constraint(name, operator, _canonical(name, value))

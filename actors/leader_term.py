@@ -40,6 +40,7 @@ from .master_parts.membership.history import History
 from .master_parts.membership.maintenance import Drains, Hosts
 from .master_parts.membership.removals import Removals
 from .master_parts.membership.restores import Restores
+from .master_parts.membership.upgrades import Upgrades
 from .master_parts.offers import Offers
 from .master_parts.operators import Operators
 from .master_parts.portions import PortionedWork
@@ -140,6 +141,7 @@ class LeaderTerm:
         )
         self.hosts = Hosts(tables, self.registry, self.offers, self.quarantine)
         self.drains = Drains(tables, self.kills, self.failures)
+        self.upgrades = Upgrades(tables, self.registry, self.failures)
         self.removals = Removals(tables, self.registry)
         self.ephemeral_agents = EphemeralAgents(tables, self.registry, self.failures)
         self.journal_writer = JournalWriter(tables, self.registry)

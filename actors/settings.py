@@ -127,8 +127,6 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     election_timeout_ms: int = 0
     """How long the leader may be silent before the masters elect another, from 500 ms to 10 s. A killed leader is
     replaced at once. Give all masters the same value. 0: 500 ms."""
-    max_registry_version: int = 0
-    """Keeps the registry readable for a release with this registry version, by refusing newer features. 0: no limit."""
 
     @property
     def ping_timeout_ms(self) -> int:
@@ -148,6 +146,8 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     isolation: str = ""
     """How the agent's tasks are isolated (AgentInfo.isolation)."""
     isolation_warning: str = ""
+    has_release_file: bool = False
+    """Whether the process has the port `release`."""
     has_keys: bool = False
     """Whether the agent's process has the port `keys`, which admits users."""
     unenforced: tuple[str, ...] = ()

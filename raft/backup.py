@@ -22,6 +22,7 @@ from typing import Annotated, NoReturn
 
 import msgspec
 
+from ..protocol import releases
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import ClusterId, Term, agent_id, framework_id, role_error
 from ..protocol.messages.events import EVENT_KINDS
@@ -130,6 +131,10 @@ def decode_backup(data: bytes) -> Backup:
         backup = _backups.decode(data)
     except _BAD_DATA as error:
         raise _unreadable(str(error)) from None
+    for record in backup.records:
+        if isinstance(record, ClusterRecord) and releases.parse_release(record.release) > releases.THIS:
+            _refuse("release", record.release, f"is newer than this release, {releases.THIS}", _NEWER)
+
     check(backup)
     if backup.digest != (found := digest(backup)):
         _refuse("digest", backup.digest, f"is not that of the records, {found}", _DAMAGED)

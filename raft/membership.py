@@ -28,6 +28,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from ..protocol import releases
 from ..protocol.errors import StorageError
 from ..protocol.ids import ClusterId, Term
 from ..protocol.messages.raft import Hello, Origin
@@ -68,10 +69,8 @@ class Membership:
             self._heard[identity.member] = identity.storage_id
         #: founding members that have heard of this disk
         self._known_to: set[str] = set()
-        #: master -> the newest format version it supports, as last reported
-        self._versions: dict[str, int] = {}
-        self.max_version = FORMAT_VERSION
-        """The newest format version that this replica announces."""
+        self.releases: dict[str, str] = {}
+        """The release that each other master has named last."""
         self._applied = 0
         self._on_record = False
         """Whether a member has applied the entry that names this disk."""
@@ -252,26 +251,31 @@ class Membership:
 
     # -- versions ------------------------------------------------------------------------------------------------------
 
-    def limit_version(self, version: int) -> None:
-        """Announce and start no version above this one (0: no limit). The registry's present version stays in use."""
-        self.max_version = min(version or FORMAT_VERSION, FORMAT_VERSION)
-
     def heard(self, peer: str, origin: Origin) -> None:
-        """Record the format version that `peer` supports."""
+        """Record the release of `peer`."""
         if peer in self.others:
-            self._versions[peer] = origin.version
+            self.releases[peer] = origin.release
+
+    @property
+    def cluster_release(self) -> str:
+        """As in ClusterRecord. Before the founding, the oldest release among the masters."""
+        if self.machine.state.cluster is not None:
+            return self.machine.state.cluster.release
+        return min([str(releases.THIS), *self.releases.values()], key=releases.parse_release)
+
+    @property
+    def is_upgrade_finished(self) -> bool:
+        return releases.parse_release(self.cluster_release) >= releases.THIS
 
     @property
     def version(self) -> int:
-        """The format version to write as leader: the newest that every master can read. A master that has sent nothing
-        since this process started may be held at the previous release's version."""
-        known = min((self._versions.get(name, BASE_VERSION) for name in self.others), default=self.max_version)
-        return max(BASE_VERSION, self.machine.state.version, min(known, self.max_version))
+        """The version of the rules to write as leader: the previous release's, until the upgrade is finished."""
+        return FORMAT_VERSION if self.is_upgrade_finished else BASE_VERSION
 
     # -- Hello messages -----------------------------------------------------------------------------------------------
 
     def origin(self, term: int) -> Origin:
-        return Origin(self.cluster_id, self.identity.storage_id, Term(term), self.max_version)
+        return Origin(self.cluster_id, self.identity.storage_id, Term(term), str(releases.THIS))
 
     def hello(self, term: int, to: str = "", disk: str = "", speaker: str = "") -> Hello:
         """Build our Hello. In an answer, `to` and `disk` identify the requester; `speaker` is its registered disk."""

@@ -17,6 +17,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from ..protocol import releases
 from ..protocol.errors import DiskFull, MasterRemoved, StorageError
 from ..protocol.ids import Address, ClusterId, Node, OperationId, Principal, Term, local, node_of
 from ..protocol.messages.base import Message
@@ -40,12 +41,14 @@ from ..protocol.messages.raft import (
 )
 from ..protocol.messages.records import Location
 from ..protocol.messages.registry import (
+    Command,
     Committed,
     Following,
     FoundCluster,
     Leading,
     ProposalRefused,
     Propose,
+    RaiseRelease,
 )
 from ..protocol.messages.scheduler import OperationResult, Refused
 from ..protocol.ownership import LOCAL
@@ -146,6 +149,8 @@ APPLIED_A_TURN = 2_000
 """Entries applied before other messages get their turn."""
 COMPACT_AGAIN_S = 10.0
 """The retry delay for a snapshot that failed on a full disk."""
+FINISH_HEARD_S = 2
+"""An upgrade is finished only if every master has named its release so recently. A silent one may be going back."""
 MAX_PENDING = 20_000
 """Proposals in the log that wait to be committed; past it further ones are refused."""
 
@@ -182,6 +187,8 @@ class RegistryPort:
         location: Location = Location(),  # noqa: B008 (frozen)
     ) -> None:
         self._given = me, members
+        self.on_release: Callable[[str], None] = lambda _release: None
+        """Is called with `ClusterRecord.release`, at least at each change."""
         self.on_list: Callable[[MasterList], None] = lambda _list: None
         """Called when a change of the masters is applied, or found at the start."""
         self.begin_copy_check: Callable[[], CopyCheck] | None = None
@@ -258,7 +265,6 @@ class RegistryPort:
     def use_settings(self, settings: NodeSettings) -> None:
         """Apply the settings that may change while the port runs."""
         self.replica.rest = None
-        self.replica.members.limit_version(settings.max_version)
         self.replica.election_timeout_ms = settings.election_timeout_ms
 
     def _check_key(self) -> None:
@@ -448,6 +454,8 @@ class RegistryPort:
         self._propose_founding()
         self._notify_master()
         self._publish_list()
+        if (cluster := replica.machine.state.cluster) is not None:
+            self.on_release(cluster.release)
         self._report_conditions()
         self._operators.settle()
         for text in replica.members.warnings:
@@ -555,10 +563,25 @@ class RegistryPort:
         else:
             proposal = proposal_of(message, replica.members.version)
             data = encode_proposal(proposal)
-            if problem := entry_error(proposal.command, proposal.version, len(data)):
+            if problem := entry_error(proposal.command, len(data)) or self._release_error(proposal.command):
                 self._refuse(sender, message.operation_id, "invalid", problem)
             else:
                 self._pending[replica.submit(data)] = (term, message.operation_id, sender)
+
+    def _release_error(self, command: Command) -> str | None:
+        """Why the command would shut out a master of the previous release, or None."""
+        members = self.replica.members
+        if members.is_upgrade_finished:
+            return None
+        if not isinstance(command, RaiseRelease):
+            return releases.addition_error(releases.find_addition(command), releases.THIS, members.cluster_release)
+
+        for name, progress in self.replica.leadership.voters.items():
+            if self._now_s() - progress.answered_s > FINISH_HEARD_S or name not in members.releases:
+                return f"Master {name} does not answer; start it with mesos-actor {releases.THIS}, or remove it"
+            if members.releases[name] != command.release:
+                return f"Master {name} runs mesos-actor {members.releases[name]}; install {releases.THIS} there first"
+        return None
 
     def _refuse(self, to: Address, operation_id: OperationId, reason: str, text: str, leader: Address = NOBODY) -> None:
         self._outlet.send(to, ProposalRefused(operation_id, reason, text, leader))
@@ -586,6 +609,7 @@ class RegistryPort:
             replica.members.disks,
             self._key_fingerprint,
             self._outlet.now_us(),
+            replica.members.cluster_release,
         )
         proposal = Proposal(OperationId("found"), Term(term), command, version=replica.members.version)
         replica.submit(encode_proposal(proposal))
@@ -642,7 +666,9 @@ class RegistryPort:
             self._conditions.disk_problems[self._outlet.node.removeprefix("tcp://")] = self.room.condition
             for condition in self._conditions.changes(self.replica.leadership.voters, self.replica.now_s):
                 self._outlet.send(self._master, condition)
-            followers = self._conditions.changed_followers(self.replica.leadership.voters)
+            followers = self._conditions.changed_followers(
+                self.replica.leadership.voters, self.replica.members.releases
+            )
             if followers is not None:
                 self._outlet.send(self._master, followers)
 

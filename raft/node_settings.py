@@ -15,8 +15,6 @@ class MasterChoices(Protocol):
 
     @property
     def election_timeout_ms(self) -> int: ...
-    @property
-    def max_registry_version(self) -> int: ...
 
 
 class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,8 +32,6 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     """A snapshot is also taken after entries of this total size, because the log is held in memory."""
     snapshot_step_bytes: int = 4 << 20
     """A larger snapshot is written in steps of this size."""
-    max_version: int = 0
-    """The newest version of the rules that this replica announces and starts; 0: the newest of this release."""
     election_timeout_ms: int = 0
     """How long a leader may be silent; 0: as `timing` says."""
 
@@ -47,7 +43,6 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         """
         return msgspec.structs.replace(
             self,
-            max_version=master.max_registry_version or self.max_version,
             election_timeout_ms=master.election_timeout_ms or self.election_timeout_ms,
         )
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from mesos_actor._version import __version__
+
 from ..protocol.audit import served
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import Address, OperationId, Principal, address, node_of
@@ -115,6 +117,7 @@ class OperatorRequests:
             condition_since_us=room.since_us,
             joining=tuple(replica.leadership.changes.joining(now_s)),
             removed=replica.members.removed_names,
+            version=__version__,
         )
 
     def _silent_ms(self, now_s: float) -> int:

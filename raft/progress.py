@@ -137,7 +137,7 @@ class MasterConditions:
         #: other master -> how many seconds its clock was reported to be ahead
         self._ahead_s: dict[str, int] = {}
         self._silent: set[str] = set()
-        self._followers: list[str] = []
+        self._followers = Followers(())
         self.disk_problems: dict[str, str] = {}
         """The latest disk problem of each master; empty if it has none."""
         self._reported_disks: dict[str, str] = {}
@@ -146,13 +146,16 @@ class MasterConditions:
         """Return the conditions that have begun, changed or ended since the last call."""
         return [*self._clocks(others), *self._absences(others, now_s), *self._disks()]
 
-    def changed_followers(self, others: Mapping[str, FollowerProgress]) -> Followers | None:
+    def changed_followers(
+        self, others: Mapping[str, FollowerProgress], releases: Mapping[str, str]
+    ) -> Followers | None:
         """Return the masters that answer, unless they are those of the last call. Call it after `changes`."""
-        followers = [name for name in others if name not in self._silent]
+        nodes = tuple(Node(f"tcp://{name}") for name in others if name not in self._silent)
+        followers = Followers(nodes, {name: releases[name] for name in others if name in releases})
         if followers == self._followers:
             return None
         self._followers = followers
-        return Followers(tuple(Node(f"tcp://{name}") for name in followers))
+        return followers
 
     @property
     def are_reported(self) -> bool:

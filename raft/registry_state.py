@@ -59,6 +59,7 @@ from ..protocol.messages.registry import (
     PutPool,
     PutTimeLimit,
     QuotaRecord,
+    RaiseRelease,
     RedeemInvitation,
     RemoveFramework,
     RemoveKeys,
@@ -145,7 +146,7 @@ def _oldest(records: Iterable[Any], count: int) -> list[Any]:
 
 def _found_cluster(state: RegistryState, command: FoundCluster) -> Applied:
     """Found the cluster with the command's members. A repeat or a restored registry keeps its id and counters."""
-    before = state.cluster or ClusterRecord(command.cluster_id)
+    before = state.cluster or ClusterRecord(command.cluster_id, release=command.release)
     members = [MemberRecord(name, storage_id, command.now_us) for name, storage_id in command.members]
     return _set_members(state, replace(before, key_fingerprint=command.key_fingerprint), members)
 
@@ -521,6 +522,12 @@ def _transfer_job(state: RegistryState, _cluster: ClusterRecord, command: Transf
     return Applied((changed,), state.make_room(owner, command.max_bytes))
 
 
+def _raise_release(state: RegistryState, cluster: ClusterRecord, command: RaiseRelease) -> Applied:
+    raised = replace(cluster, release=command.release)
+    state.put(raised)
+    return Applied((raised,))
+
+
 def _end_restore_hold(state: RegistryState, cluster: ClusterRecord, _command: EndRestoreHold) -> Applied:
     released = replace(cluster, is_restore_held=False)
     state.put(released)
@@ -779,6 +786,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     CreateJob: _create_job,
     AppendToJob: _append_to_job,
     TransferJob: _transfer_job,
+    RaiseRelease: _raise_release,
     EndRestoreHold: _end_restore_hold,
     SetJobWait: _set_job_wait,
     SetWeight: _set_weight,

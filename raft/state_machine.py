@@ -16,16 +16,19 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from ..protocol import releases
 from ..protocol.errors import StorageError
 from ..protocol.ids import OperationId, Principal, Term
 from ..protocol.messages.registry import (
     AnyClusterRecord,
     AppendAudit,
     ChangeMembers,
+    ClusterRecord,
     ClusterRecords,
     Command,
     FoundCluster,
     Propose,
+    RaiseRelease,
     ReplaceMember,
     key_of,
     read_key,
@@ -40,7 +43,6 @@ from .registry_records import (
     NotApplied,
     RegistryState,
 )
-from .rules.command_rules import needed_version
 
 FORMAT_VERSION = VERSION
 """The newest version of proposals and images that this release knows. A newer one stops the replica."""
@@ -114,9 +116,8 @@ _IMAGES = msgspec.msgpack.Decoder(Image)
 _VERSIONS = msgspec.msgpack.Decoder(msgspec.defstruct("Versioned", [("version", int, 1)]))
 
 
-def proposal_of(message: Propose, readable_version: int) -> Proposal:
-    """The log entry for `message`, if every master can read `readable_version`."""
-    version = min(readable_version, needed_version(message.command))
+def proposal_of(message: Propose, version: int) -> Proposal:
+    """The log entry for `message`, by this version of the rules."""
     return Proposal(
         message.operation_id,
         message.term,
@@ -144,7 +145,14 @@ def decode_proposal(data: bytes) -> Proposal | None:
         raise StorageError(_newer(f"a command that this release cannot read ({error})")) from error
     if proposal.version > FORMAT_VERSION:
         raise StorageError(_newer(f"commands of version {proposal.version}, and this release knows {FORMAT_VERSION}"))
+    if isinstance(proposal.command, FoundCluster | RaiseRelease):
+        _check_release(proposal.command.release)
     return proposal
+
+
+def _check_release(release: str) -> None:
+    if releases.parse_release(release) > releases.THIS:
+        raise StorageError(_newer(f"a cluster of mesos-actor {release}"))
 
 
 def encode_image(image: Image) -> bytes:
@@ -272,9 +280,13 @@ def decode_image(image: bytes) -> Image:
         version = _VERSIONS.decode(image).version  # type: ignore[attr-defined]
         if version > FORMAT_VERSION:
             raise StorageError(_newer(f"a snapshot of version {version}, and this release knows {FORMAT_VERSION}"))
-        return _IMAGES.decode(image)
+        found = _IMAGES.decode(image)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise StorageError(_newer(f"a snapshot that this release cannot read ({error})")) from error
+
+    if cluster := next((record for record in found.records if isinstance(record, ClusterRecord)), None):
+        _check_release(cluster.release)
+    return found
 
 
 class NamedDisks(NamedTuple):

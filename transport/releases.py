@@ -1,8 +1,9 @@
-"""Refuses a peer of another release, with a sentence that names both releases.
+"""Refuses a peer whose release is too far away, with a sentence that names the release to install.
 
-1. A process that dials names its release in its first frame, which holds no messages.
-2. The listener compares that release with its own. If they differ, the connection gets no link. So no message of the
-   peer reaches an actor, no actor's message reaches the peer, and neither side can do half of anything.
+1. A process that dials names its version in its first frame, which holds no messages.
+2. The listener serves its own release and the previous one. It serves the next one too, except that a master refuses
+   a newer client. A refused connection gets no link. So no message of the peer reaches an actor, no actor's message
+   reaches the peer, and neither side can do half of anything.
 3. The listener answers each message on such a connection with `Refused`, which the peer shows to its user or logs.
 4. A process inside a task is not refused, because a task outlives an upgrade of its host, and so does the code that the
    task has loaded.
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 
 from mesos_actor._version import __version__
 
+from ..protocol import releases
 from ..protocol.ids import Node, OperationId, Principal
 from ..protocol.messages.base import Message
 from ..protocol.messages.questions import Refused
@@ -34,20 +36,28 @@ def release_of(version: int | str) -> str:
     return "".join(filter(str.isprintable, version[:MAX_RELEASE_CHARS]))
 
 
-def is_served(release: str, principal: Principal) -> bool:
-    """Whether a listener takes messages from a peer with this release and this key."""
-    return release == __version__ or principal.startswith((EXECUTOR_PRINCIPAL, JOB_PRINCIPAL))
+def is_served(dialler: Node, version: str, principal: Principal, *, may_client_be_newer: bool) -> bool:
+    """Whether a listener takes messages from a peer with this version and this key."""
+    if principal.startswith((EXECUTOR_PRINCIPAL, JOB_PRINCIPAL)):
+        return True
+    release = releases.parse_release(version)
+    if not releases.are_neighbours(release, releases.THIS):
+        return False
+    return release <= releases.THIS or _is_daemon(dialler) or may_client_be_newer
 
 
-def describe_mismatch(listener: Node, listener_release: str, dialler: Node, dialler_release: str) -> str:
+def describe_mismatch(listener: Node, dialler: Node, version: str) -> str:
     """Return the sentence for the users and the logs of both sides."""
+    here = listener.removeprefix("tcp://")
+    there = dialler.removeprefix("tcp://")
     who = "this client"
+    remedy = f"install mesos-actor {releases.THIS} for the client"
     if _is_daemon(dialler):
-        who = f"the daemon at {dialler.removeprefix('tcp://')}"
-    return (
-        f"{listener.removeprefix('tcp://')} runs mesos-actor {listener_release} and {who} runs {dialler_release}, "
-        "so they do not work together: install the same release on both"
-    )
+        who = f"the daemon at {there}"
+        older, host = min((releases.THIS, here), (releases.parse_release(version), there))
+        step = max(releases.FIRST_ROLLING, older._replace(minor=older.minor + 1))
+        remedy = f"install mesos-actor {step} at {host}"
+    return f"{here} runs mesos-actor {__version__} and {who} runs {version}, so they do not work together: {remedy}"
 
 
 def refusal_of(dialler: Node, text: str) -> Refused:

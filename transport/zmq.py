@@ -26,8 +26,6 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 import zmq
 
-from mesos_actor._version import __version__
-
 from ..protocol.errors import ConfigError, LocalError, MesosActorError, SecurityError
 from ..protocol.ids import Address, ContainerId, Node, Principal, address
 from ..protocol.messages.base import Message
@@ -40,7 +38,7 @@ from ..protocol.ownership import (
     SCHEDULERS_PRINCIPAL,
     is_joined_agent,
 )
-from . import descriptors, releases
+from . import descriptors
 from .buffer_guard import BufferGuard
 from .codec import Batch, Bulk, Frame
 from .intake import is_trusted, room_for
@@ -126,6 +124,8 @@ class ZmqTransport:
         Raises ConfigError if `listen` cannot be used, SecurityError if we lack the key to listen.
         """
         self.node = Node(f"peer:{os.urandom(8).hex()}")
+        self.may_client_be_newer: Callable[[Principal], bool] = lambda _principal: True
+        """Whether a client of the next release is served. A host that lags must serve its cluster's clients."""
         self.key_watchers: list[Callable[[Keys], None]] = []
         """Are called with the new keys when the key directory has changed, before any link ends because of that."""
         self.master_names: Callable[[], Collection[str]] = lambda: ()
@@ -652,11 +652,14 @@ class ZmqTransport:
             self._state.count("refused.removed-host", node=connection.node)
             return ""
 
-        release = releases.release_of(frame.version)
-        if releases.is_served(release, connection.principal):
+        from . import releases  # only a process that listens needs it
+
+        version = releases.release_of(frame.version)
+        may_be_newer = self.may_client_be_newer(connection.principal)
+        if releases.is_served(connection.node, version, connection.principal, may_client_be_newer=may_be_newer):
             return self._claim(connection)
 
-        text = releases.describe_mismatch(self.node, __version__, connection.node, release)
+        text = releases.describe_mismatch(self.node, connection.node, version)
         connection.refusal = releases.refusal_of(connection.node, text)
         self._state.count(f"refused.{releases.OTHER_RELEASE}", node=connection.node, text=text)
         return ""

@@ -38,7 +38,6 @@ from .codec import (
 )
 from .intake import PORTION, Account, Intake, Parcel, is_daemon, is_trusted
 from .link import FrameVerdict
-from .releases import refuse_frame
 from .security import CLUSTER
 from .transport import Deliver, LinkLost, Transport
 from .zmq_links import FRAME_TOO_FULL, SENDS_TOO_MUCH, Connection, PeerLink, TransportState, monotonic_us
@@ -263,6 +262,8 @@ class Receiver:
             answers.add("agent", "master", "", refusal)
         elif len(part) <= SHORT_FRAME_BYTES:  # a long frame costs too much, and every peer sends short frames too
             with contextlib.suppress(PeerError):
+                from .releases import refuse_frame  # only a process that listens needs it
+
                 answers = refuse_frame(*read_frame(part.bytes), refusal)
         if not answers.count:
             return 1

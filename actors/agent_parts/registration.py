@@ -10,11 +10,12 @@ from collections.abc import Callable
 import msgspec
 
 from ...protocol.backoff import Backoff
-from ...protocol.ids import Address, AgentId, Node, Term, address, node_of
+from ...protocol.ids import Address, AgentId, Node, Term, address, local, node_of
 from ...protocol.known_masters import KnownMasters
 from ...protocol.location import known
 from ...protocol.message_sizes import MAX_ORDER_BYTES
 from ...protocol.messages.agents import (
+    NoteRelease,
     Ping,
     Pong,
     RegisterAgent,
@@ -28,6 +29,7 @@ from ...protocol.messages.containers import Lease
 from ...protocol.messages.records import AgentIdentityRecord
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
 from ...protocol.ownership import GONE, TRUSTED
+from ...protocol.releases import Release, parse_release
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import timer
@@ -89,6 +91,8 @@ class Registration:
         """Whether the leader would only give this agent up again, so that the registration must wait."""
         #: The lease for new launches; None before the first registration.
         self.lease: Lease | None = None
+        #: The highest that a leader has named. The agent stores only what this release can read.
+        self.cluster_release = Release(0, 0)
         self._admitted_us = 0
         self._settings = settings
         self._streams = streams
@@ -314,6 +318,7 @@ class Registration:
         self._ping_timeout_us = max(message.ping_timeout_ms, _MIN_PING_TIMEOUT_MS) * 1_000
         ctx.cancel_timer(REGISTER_TIMER)
         self._await_ping(ctx)
+        self._note_release(ctx, message.cluster_release)
         self._admitted_us = message.admitted_us
         self._renew_lease(ctx)
         ctx.watch(node_of(sender))
@@ -373,6 +378,7 @@ class Registration:
             self.term = message.term
             self._recovery_us = min(max(0, message.recovery_ms) * 1_000, self._backoff_us.longest)
             self._await_ping(ctx)
+            self._note_release(ctx, message.cluster_release)
             if not message.is_in_doubt:
                 self._renew_lease(ctx)
             # No master can dial an invited agent, or one behind NAT. So the next leader's call needs a link from here.
@@ -389,6 +395,12 @@ class Registration:
                 self.find_leader(ctx, at_once=False)
             if self._search.follow(sender):
                 self._send_request(ctx, message.term)
+
+    def _note_release(self, ctx: Context, release: str) -> None:
+        if parse_release(release) > self.cluster_release:
+            self.cluster_release = parse_release(release)
+            if self._settings.has_release_file:
+                ctx.send_at_once(local("release"), NoteRelease(release))
 
     def _is_registering_with(self, leader: Address, term: Term) -> bool:
         """Whether we are already registering with `leader`, for `term` or a newer one."""

@@ -295,6 +295,7 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> HostRow:
         "resources": amounts(agent.total if isinstance(agent, AgentEntry) else info.resources),
         "attributes": {attribute.name: str(attribute).partition(":")[2] for attribute in info.attributes},
         "version": info.version,
+        "release": str(info.release),
         "isolation": info.isolation,
         "warning": info.warning,
         "unenforced": list(info.unenforced),

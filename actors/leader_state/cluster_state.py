@@ -11,6 +11,7 @@ from collections import Counter, deque
 from collections.abc import Iterable
 from typing import TypeVar
 
+from ...protocol import releases
 from ...protocol.access import Access
 from ...protocol.decoded_size import decoded_bytes
 from ...protocol.fair_bounds import evicted
@@ -31,9 +32,17 @@ from ...protocol.ids import (
 )
 from ...protocol.messages.base import Message
 from ...protocol.messages.bounds import MAX_FEW
+from ...protocol.messages.clients import Instruct
 from ...protocol.messages.health import DISK_HANGS, LAUNCHER, OBSTACLES
 from ...protocol.messages.hosts import HOST_STOPS, MachineId, Maintenance
-from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, claimed_properties, is_batch
+from ...protocol.messages.jobs import (
+    PARENT_LABEL,
+    PLAIN_FRAMEWORK,
+    WORKERS_LABEL,
+    SubmitJob,
+    claimed_properties,
+    is_batch,
+)
 from ...protocol.messages.quotas import Quota
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord, GoneAgentsRecord
 from ...protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
@@ -159,6 +168,10 @@ class ClusterState:
         self.restored_below = 0
         #: as in ClusterRecord
         self.is_restore_held = False
+        #: `ClusterRecord.release`
+        self.finished_release = str(releases.THIS)
+        #: As in Followers.
+        self.follower_releases: dict[str, str] = {}
         #: agent -> until when its ends from before the restore are awaited (membership/earlier_ends.py)
         self.recalling: dict[AgentId, int] = {}
         #: agent -> the removed frameworks whose tasks still use their grace periods there
@@ -346,6 +359,18 @@ class ClusterState:
     def is_restored_batch(self, framework: FrameworkEntry) -> bool:
         """Whether the framework is a batch whose log has come from a backup."""
         return self.is_restored(framework) and is_batch(framework.job)
+
+    @property
+    def is_upgrade_finished(self) -> bool:
+        """Whether the additions of this release may be stored."""
+        return releases.parse_release(self.finished_release) >= releases.THIS
+
+    def addition_error(self, message: SubmitJob | Instruct) -> str:
+        """Why the job in the message must not be stored before the upgrade is finished; empty if it may."""
+        return (
+            releases.addition_error(message.addition, releases.parse_release(message.release), self.finished_release)
+            or ""
+        )
 
     def is_held_by_restore(self, framework: FrameworkEntry | FrameworkRecord) -> bool:
         """Whether the job may start nothing until an operator releases the jobs of the restored backup."""

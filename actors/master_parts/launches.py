@@ -17,6 +17,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
+from ...protocol import releases
 from ...protocol.access import command_of
 from ...protocol.arrays import indexes_in, instance, queued_ids
 from ...protocol.environment import is_offered_pmi
@@ -572,6 +573,8 @@ class Launches(TermPart):
         problem = validation.task_error(task, taken_ids, framework.unreachable, plan.last_task)
         if problem:
             return problem
+        if releases.ADDITIONS and (problem := self._addition_error(task, grant.agent)):
+            return problem
         if task.group != group:
             return MIXED
         if task_count >= self.settings.max_tasks_per_framework:
@@ -580,6 +583,17 @@ class Launches(TermPart):
             return problem
         if task.command is None or task.command.mounts:
             return shared_volumes_error(task, grant.agent, grant.role)
+        return None
+
+    def _addition_error(self, task: Task, agent: AgentEntry) -> str | None:
+        """Why the task has something that its host would ignore, now or after going back to the previous release."""
+        if not self.cluster.is_upgrade_finished:
+            return releases.addition_error(releases.find_addition(task), releases.THIS, self.cluster.finished_release)
+        if agent.info.release < releases.THIS and (addition := releases.find_addition(task)):
+            return (
+                f"{addition}: needs mesos-actor {releases.THIS}, and {agent.info.hostname} has {agent.info.release}; "
+                "take an offer whose `release` is newer"
+            )
         return None
 
     def _send_tasks(

@@ -112,6 +112,8 @@ class Operators(TermPart):
             text = self.cluster.access.refusal_text(ctx.principal, framework.info, *rights)
         elif text := self._change_error(ctx.principal, framework, message):
             reason = "unauthorized"
+        elif text := self.cluster.addition_error(message):
+            reason = "invalid"
         elif self._is_full(framework, len(asked)) and message.operation_id not in asked:
             reason = "full"
             text = f"{len(asked)} instructions wait for this job; ask again later"

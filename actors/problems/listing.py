@@ -27,6 +27,7 @@ from .problem import Problem, command
 from .restores import of_awaited_hosts, of_held_jobs, of_newer_copies, of_orphan
 from .slow_starts import of_slow_starts
 from .suspects import of_suspects
+from .upgrades import of_upgrade
 
 if TYPE_CHECKING:
     from ...protocol.rows.cluster import StatusRow
@@ -51,6 +52,7 @@ _UNEXAMINED = Problem(
 def problems(view: View) -> list[Problem]:
     """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
     found = [*of_masters(view), *of_agents(view), *of_addresses(view), *of_suspects(view), *_of_limits(view)]
+    found += of_upgrade(view)
     found += of_held_jobs(view)
     found += of_awaited_hosts(view)
     found += of_root_users(view)

@@ -13,7 +13,7 @@ from ...protocol.messages.values import AgentInfo, Demand
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.ranges import Ranges
-from ..constraints import Constraint, Site, parse_constraint
+from ..constraints import Constraint, Site, built_in_attributes, parse_constraint
 from .matching import MatchingHosts
 from .room import ALL_SLOTS, Load, Room
 from .vectors import Kinds, Vector
@@ -37,7 +37,7 @@ class HostSpec(msgspec.Struct, frozen=True, gc=False):
     def of(cls, agent_id: AgentId, info: AgentInfo) -> HostSpec:
         """Return the spec of the host that describes itself by `info`."""
         site = {attribute.name: attribute.value for attribute in info.attributes}
-        site |= {"hostname": info.hostname, "agent": agent_id, "isolation": info.isolation}
+        site |= built_in_attributes(info.hostname, agent_id, info.isolation, str(info.release))
         return cls(site, info.resources.ranges("ports"), info.ephemeral, host_of(info.address))
 
 

@@ -81,6 +81,7 @@ SECTIONS = {
         "events": CommandEntry("events.events", "List changes of masters, hosts and jobs, and failures."),
         "audit": CommandEntry("operators.access.audit", "List who gave which order."),
         "masters": CommandEntry("operators.masters.masters", "List, add or remove masters, or transfer leadership."),
+        "finish-upgrade": CommandEntry("operators.masters.finish_upgrade", "End the way back to the previous release."),
         "keys": CommandEntry("operators.keys.keys", "List and revoke keys, and rotate the cluster key."),
         "reload": CommandEntry("operators.reload.reload", "Make masters and agents read their configuration again."),
         "registry": CommandEntry("operators.registry.registry", "Show, back up and restore the masters' state."),

@@ -215,6 +215,7 @@ class AgentAssembly:
                 findings=health.findings(),
                 image_types=image_types_of(self._containerizer_names(choice.name)),
                 has_keys=has_keys,
+                has_release_file=True,
             )
             if self._has_master:
                 settings = replace(settings, masters=(address(self._transport().node, "master"),))

@@ -33,9 +33,11 @@ from ...features.results.shell.port import ResultsPort
 from ...features.slurm.mailer import Mailer
 from ...features.slurm.shell.mail.port import MailPort
 from ...protocol.errors import ConfigError
+from ...protocol.ids import Principal
 from ...protocol.messages.access import PublishedKeys
 from ...protocol.messages.history import TaskHistory
 from ...protocol.messages.records import Location
+from ...protocol.ownership import TRUSTED
 from ...raft.background_sync import Action, BackgroundSyncPort
 from ...raft.files import DirectoryFiles
 from ...raft.node import RegistryPort
@@ -143,11 +145,14 @@ class MasterAssembly:
         if self._history is not None:
             self._history.retention = self._retention()
 
-    def add_to(self, runtime: Runtime, reserve: Reserve, zygote: socket.socket | None) -> None:
+    def add_to(
+        self, runtime: Runtime, reserve: Reserve, zygote: socket.socket | None, on_release: Callable[[str], None]
+    ) -> None:
         """Add the ports and the actor. `zygote` is for SchedulersPort. Raises ConfigError."""
         return_long_blocks()
         self._registry = self._registry_port(reserve)
         publisher = master_list.ListPublisher()
+        self._registry.on_release = on_release
         self._registry.on_list = publisher.publish
         runtime.add_port(master_list.MAILBOX, publisher)
         runtime.add_port("registry", self._registry)
@@ -199,6 +204,10 @@ class MasterAssembly:
     def _page_url(self) -> str:
         scheme = "http" if self.config.http_tls == "off" else "https"
         return self.config.page_url or self._transport().node.replace("tcp", scheme, 1)
+
+    def is_of_another_master(self, principal: Principal) -> bool:
+        """Whether a client with this key may be another master's web page, or a command on that master's host."""
+        return principal in TRUSTED and bool(self._registry.member_names)
 
     def share_keys(self, transport: ZmqTransport, on_authorized: Callable[[], None]) -> None:
         """Let the new transport admit the registry's keys. `on_authorized` is called when `authorized/` changes."""

@@ -26,7 +26,7 @@ ACCEPTS: Mapping[type[Message], Sender] = {ReloadSettings: Sender.KEY_HOLDER}
 _OF_PORTS = {
     "master": (
         *("disk_low_bytes", "history_max_age_ms", "history_max_bytes", "results_max_age_ms", "results_max_bytes"),
-        *("election_timeout_ms", "max_registry_version", "max_backups"),
+        *("election_timeout_ms", "max_backups"),
     ),
     "agent": (
         *("disk_low_bytes", "fetcher_cache_bytes", "fetcher_stall_timeout_ms", "leave_timeout_ms"),

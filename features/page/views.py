@@ -234,7 +234,14 @@ def _offer(agent: MirroredAgent) -> Offer:
     row = agent.row
     info = agent.row.info
     return Offer(
-        OfferId(""), row.agent_id, info.hostname, Role("*"), Resources(), info.attributes, isolation=info.isolation
+        OfferId(""),
+        row.agent_id,
+        info.hostname,
+        Role("*"),
+        Resources(),
+        info.attributes,
+        isolation=info.isolation,
+        release=str(info.release),
     )
 
 

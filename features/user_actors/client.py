@@ -13,6 +13,7 @@ import msgspec
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.callbacks import CallbackActor, CallbackHost, Callbacks
 from ...actors.leader_search import LeaderSearch
+from ...protocol import releases
 from ...protocol.errors import InvalidInput, MesosActorError, Unavailable
 from ...protocol.ids import Address, FrameworkId, Node, OperationId, node_of
 from ...protocol.messages.clients import Instruct
@@ -173,6 +174,7 @@ class _Pending(msgspec.Struct):
     data: bytes
     deadline_us: int
     on_answer: OnAnswer
+    addition: str
 
 
 class ClientActor(CallbackActor):
@@ -198,7 +200,9 @@ class ClientActor(CallbackActor):
         """Send an order until it is answered. After `timeout_s`, `on_answer` gets Unavailable."""
         operation_id = _new_id(ctx)
         deadline_us = ctx.now_us + round(timeout_s * SECOND_US)
-        self._pending[operation_id] = _Pending(msgspec.json.encode(order), deadline_us, on_answer)
+        self._pending[operation_id] = _Pending(
+            msgspec.json.encode(order), deadline_us, on_answer, releases.find_addition(order)
+        )
         if self._job:
             self._send(ctx, operation_id)
         elif not self._submission:
@@ -213,7 +217,10 @@ class ClientActor(CallbackActor):
             ctx.set_timer("repeat", delay_us)
 
     def _send(self, ctx: Context, operation_id: OperationId) -> None:
-        ctx.send(self._search.current, Instruct(operation_id, self._job, self._pending[operation_id].data))
+        pending = self._pending[operation_id]
+        ctx.send(
+            self._search.current, Instruct(operation_id, self._job, pending.data, pending.addition, str(releases.THIS))
+        )
 
     def _submit(self, ctx: Context) -> None:
         self._submission = self._submission or _new_id(ctx)

@@ -180,7 +180,7 @@ def explain_unknown_fields(names: Set[str]) -> str:
     """The error of a launch that sets fields which the running launcher does not know."""
     return (
         f"{', '.join(sorted(names))}: this host's launcher, the process that starts its tasks, is still that of an "
-        "earlier release and cannot apply this; drain the host, and restart its agent once no task runs there"
+        "earlier release and cannot apply this; drain the host, so that the agent replaces the launcher"
     )
 
 

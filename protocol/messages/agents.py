@@ -19,6 +19,7 @@ from ..ids import (
     Term,
     UpdateId,
 )
+from ..releases import FIRST_ROLLING
 from ..resources.bundle import Resources
 from .access import AccessTable, HttpSecret, PublishedKeys, SecretValue
 from .base import Message, Value
@@ -190,6 +191,8 @@ class Registered(Message, frozen=True):
     """As in RunTasks."""
     admitted_us: int = 0
     """When the agent has joined, or last returned after being unreachable. Every leader names the same time."""
+    cluster_release: Id[str] = str(FIRST_ROLLING)
+    """As in ClusterRecord. The agent stores nothing that this release cannot read."""
 
 
 class RegistrationPartReceived(Message, frozen=True):
@@ -229,6 +232,12 @@ class UpdateKeys(Message, frozen=True):
     http_secrets: Many[HttpSecret] = ()
 
 
+class NoteRelease(Message, frozen=True):
+    """From an agent to its port `release`: the leader has named this `cluster_release`."""
+
+    release: Id[str]
+
+
 class Ping(Message, frozen=True):
     """Checks that an agent is alive. If `connected` is False, the agent must register again."""
 
@@ -241,6 +250,8 @@ class Ping(Message, frozen=True):
     """The other masters that answer. The agent keeps a link to each, over which the next leader can call it."""
     is_in_doubt: bool = False
     """The leader misses the agent's last answer, or does not count it. Such a ping does not renew the agent's lease."""
+    cluster_release: Id[str] = str(FIRST_ROLLING)
+    """As in ClusterRecord. An agent keeps the highest that it has heard."""
 
 
 class RunTasks(Message, frozen=True):

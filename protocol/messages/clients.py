@@ -130,6 +130,10 @@ class Instruct(Message, frozen=True):
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
     data: Data
+    addition: Id[str] = ""
+    """As in SubmitJob."""
+    release: Id[str] = ""
+    """As in SubmitJob."""
 
 
 class TakeOverJob(Message, frozen=True):
@@ -146,6 +150,13 @@ class ReleaseRestored(Message, frozen=True):
     operation_id: Id[OperationId]
 
 
+class FinishUpgrade(Message, frozen=True):
+    """Ends the way back to the release before `release`, which all masters must run. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
+    release: Id[str]
+
+
 Order = (
     Teardown
     | KillByOperator
@@ -157,6 +168,7 @@ Order = (
     | Instruct
     | TakeOverJob
     | ReleaseRestored
+    | FinishUpgrade
     | CordonAgent
     | UncordonAgent
     | ChangeMaintenance

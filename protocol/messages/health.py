@@ -26,6 +26,8 @@ PYTHON = "python"
 DISK_HANGS = "disk-hangs"
 """The condition of a host whose agent has waited for a write for DISK_SLOW_US."""
 DISK_SLOW_US = 30_000_000
+OLD_LAUNCHER = "old-launcher"
+"""The condition of a host whose launcher cannot apply all keys of its agent's release."""
 LAUNCHER = "launcher"
 """The condition of a host whose launcher does not answer, or does not start."""
 PATIENCE_US = {DISK_HANGS: 150_000_000, LAUNCHER: 245_000_000}

@@ -49,11 +49,9 @@ class KindProperties(Struct, frozen=True, kw_only=True):
     """How the kernel treats a kind of job; it never compares a kind's name. The defaults are for a user's framework.
 
     Only the name is sent and stored. So no client chooses properties, and a replica applies an old log as its writer
-    did. The registry reads the first five: to change one of those takes a new version of its rules.
+    did. The registry reads the first four: to change one of those takes a new version of its rules.
     """
 
-    registry_version: int = 1
-    """The first version of the registry's rules that knows this kind."""
     name_unique_in: Literal["team", "principal"] | None = None
     """Submitting a name that is in use there refers to the existing job. None: names may repeat."""
     runs_to_completion: bool = False
@@ -86,7 +84,6 @@ KINDS = {
     "service": KindProperties(name_unique_in="team", has_copies=True, runs_until_stopped=True, may_fix_ports=True),
     "cron": KindProperties(name_unique_in="team", is_held_by_restores=True),
     "actors": KindProperties(
-        registry_version=4,
         name_unique_in="principal",
         has_definition=False,
         runs_until_stopped=True,
@@ -160,6 +157,10 @@ class SubmitJob(Message, frozen=True):
     """A hash of the chunks, so that the chunks of two submissions are never mixed."""
     numbers: int = 0
     """Reserves this many consecutive job numbers, none of them 0, up to MAX_ALL. The first is the job's own."""
+    addition: Id[str] = ""
+    """A key of the job that the sender's release has added; see releases.py. The leader does not read the chunks."""
+    release: Id[str] = ""
+    """With an `addition`, that release."""
 
 
 class ReadJob(Message, frozen=True):

@@ -10,6 +10,7 @@ from __future__ import annotations
 import msgspec
 
 from ..ids import Address, ClusterId, OperationId, Term
+from ..releases import FIRST_ROLLING
 from .base import Message, Value
 from .bounds import Few, Id
 
@@ -34,8 +35,8 @@ class Origin(Value, frozen=True):
     cluster_id: ClusterId
     storage_id: str
     term: Term
-    version: int = 1
-    """The newest version of commands and snapshots that the sender's release knows."""
+    release: str = str(FIRST_ROLLING)
+    """The sender's, without its patch number."""
 
 
 class LogEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -199,6 +200,8 @@ class MemberDescription(Message, frozen=True):
     """New masters that wait to be added."""
     removed: tuple[str, ...] = ()
     """Former masters."""
+    version: str = ""
+    """Of its mesos-actor."""
 
 
 class ChangeMasters(Message, frozen=True):

@@ -22,6 +22,7 @@ from ..ids import (
     agent_id,
     id_number,
 )
+from ..releases import FIRST_ROLLING
 from ..resources.ranges import contains
 from .access import AccessRule, AccessTable, AuditLine, HttpSecret, Teams
 from .base import Message, Record
@@ -52,6 +53,8 @@ class ClusterRecord(Record, frozen=True):
     """When the backup of the latest restore was made."""
     is_restore_held: bool = False
     """Whether the batches and cron jobs of that backup still wait for an operator's release."""
+    release: str = str(FIRST_ROLLING)
+    """The release with which the cluster was founded, or to which its last upgrade was finished."""
 
 
 class MemberRecord(Record, frozen=True):
@@ -367,6 +370,8 @@ class FoundCluster(Message, frozen=True):
     members: tuple[tuple[str, str], ...]
     key_fingerprint: str
     now_us: int
+    release: str = str(FIRST_ROLLING)
+    """The oldest of the members. A restored cluster keeps its own."""
 
 
 class ReplaceMember(Message, frozen=True):
@@ -515,6 +520,12 @@ class SetJobWait(Message, frozen=True):
     wait: JobWait
     max_bytes: int
     """As in AdmitFramework."""
+
+
+class RaiseRelease(Message, frozen=True):
+    """Sets `ClusterRecord.release`. A replica of an older release stops at this command."""
+
+    release: str
 
 
 class EndRestoreHold(Message, frozen=True):
@@ -718,6 +729,7 @@ Command = (
     | SetJobWait
     | TransferJob
     | EndRestoreHold
+    | RaiseRelease
     | SetWeight
     | SetQuotas
     | PutTimeLimit
@@ -744,8 +756,6 @@ Command = (
 )
 BASE_VERSION = 9
 """The previous release's version of the rules. Every master can read this version, so no leader writes an older one."""
-FIRST_VERSION: dict[type[Message], int] = {}
-"""The version that introduced each command since then. A leader refuses the command until all masters can read it."""
 NEW_WORK = (
     AdmitAgent,
     AdmitFramework,
@@ -815,6 +825,8 @@ class Followers(Message, frozen=True):
     """Tells a leading master which other masters answer it. Sent after `Leading`, and at each change."""
 
     nodes: tuple[Node, ...]
+    releases: dict[str, str] = {}
+    """By their names, the releases of the other masters that have ever answered."""
 
 
 class Following(Message, frozen=True):

@@ -51,6 +51,8 @@ class HostRow(TypedDict):
     """Its attributes, for constraints."""
     version: str
     """Its agent's release."""
+    release: str
+    """The newest release, such as `0.6`, whose keys all work there. Constraints call it `mesos-actor`."""
     isolation: str
     """`cgroups`, or `process`, which enforces no limits."""
     warning: str

@@ -1,4 +1,4 @@
-"""Rules for the registry's commands: their versions, sizes and owners, jobs' names and logs, and retired keys."""
+"""Rules for the registry's commands: their sizes and owners, jobs' names and logs, and retired keys."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ from ...protocol.ids import Principal, dns_name, id_number, qualified_name
 from ...protocol.keys import PAGE_KINDS
 from ...protocol.messages.jobs import MAX_CHUNKS, OUTPUT_LABEL, StoredJob, is_batch
 from ...protocol.messages.registry import (
-    BASE_VERSION,
-    FIRST_VERSION,
     AddHttpSecrets,
     AddInvitation,
     AddJobKey,
@@ -30,6 +28,7 @@ from ...protocol.messages.registry import (
     FrameworkRecord,
     KeyRecord,
     PutPool,
+    RaiseRelease,
     RedeemInvitation,
     RemoveFramework,
     RemoveKeys,
@@ -57,18 +56,9 @@ MAX_RETIRED_KEYS = 2_000
 """Above this number, the keys that would expire first are deleted."""
 
 
-def needed_version(command: Command) -> int:
-    """The version to write the command with. Later versions only add commands: a downgrade works until one is used."""
-    if isinstance(command, CreateJob):
-        return max(BASE_VERSION, command.job.properties.registry_version)
-    return FIRST_VERSION.get(type(command), BASE_VERSION)
-
-
-def entry_error(command: Command, version: int, size_bytes: int) -> str | None:
-    """Why the command must not enter a log whose readers know the rules up to `version`, or None."""
+def entry_error(command: Command, size_bytes: int) -> str | None:
+    """Why the command is too large for the log, or None."""
     kind = type(command).__name__
-    if needed_version(command) > version:
-        return f"{kind} needs this release on every master: upgrade or start the others, and unset max_registry_version"
     if size_bytes > MAX_COMMAND_BYTES:
         return f"{kind} has {size_bytes} bytes; at most {MAX_COMMAND_BYTES} can be kept"
     return None
@@ -125,6 +115,9 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
         case BanKey() | ExpireKeys():
             allowed = state.access.has(principal, "all")
             text = f"'{principal}' needs the right 'all' to end a key"
+        case RaiseRelease():
+            allowed = state.access.has(principal, "all")
+            text = f"'{principal}' needs the right 'all' to finish an upgrade"
         case EndRestoreHold():
             allowed = state.access.has(principal, "all")
             text = f"'{principal}' needs the right 'all' to release the jobs of a restored backup"

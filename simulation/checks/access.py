@@ -29,6 +29,7 @@ from ...protocol.messages.registry import (
     Propose,
     PutPool,
     PutTimeLimit,
+    RaiseRelease,
     RedeemInvitation,
     SetAccess,
     SetCordon,
@@ -62,6 +63,7 @@ MIN_SEARCHED_BYTES = 8
 ORDERED = (
     DropPool,
     EndRestoreHold,
+    RaiseRelease,
     MarkGone,
     PutPool,
     PutTimeLimit,

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.jobs import JobKind, StoredJob
-from mesos_actor.protocol.messages.registry import BASE_VERSION, AdmitFramework, AppendToJob, CreateJob, FrameworkRecord
+from mesos_actor.protocol.messages.registry import AdmitFramework, AppendToJob, CreateJob, FrameworkRecord
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.raft.accounts import size_of
 from mesos_actor.raft.registry_state import apply
@@ -81,8 +81,8 @@ def test_only_the_last_chunk_in_its_own_place_is_a_repetition(
 
 
 def test_a_command_may_be_as_large_as_the_log_takes_it() -> None:
-    assert entry_error(FOUND, BASE_VERSION, MAX_COMMAND_BYTES) is None
-    assert entry_error(FOUND, BASE_VERSION, MAX_COMMAND_BYTES + 1) is not None
+    assert entry_error(FOUND, MAX_COMMAND_BYTES) is None
+    assert entry_error(FOUND, MAX_COMMAND_BYTES + 1) is not None
 
 
 def test_only_a_service_takes_the_name_of_a_service() -> None:

@@ -17,7 +17,6 @@ from mesos_actor.protocol.messages.hosts import Pool, PoolState
 from mesos_actor.protocol.messages.jobs import JobWait, Progress, StoredJob
 from mesos_actor.protocol.messages.quotas import TimeLimit
 from mesos_actor.protocol.messages.registry import (
-    BASE_VERSION,
     AddHttpSecrets,
     AddInvitation,
     AddJobKey,
@@ -45,6 +44,7 @@ from mesos_actor.protocol.messages.registry import (
     MemberRecord,
     PutPool,
     PutTimeLimit,
+    RaiseRelease,
     RedeemInvitation,
     RemoveFramework,
     RemoveKeys,
@@ -72,7 +72,6 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft import registry_state as registry
 from mesos_actor.raft.registry_records import Applied, NotApplied, RegistryState
 from mesos_actor.raft.registry_state import apply
-from mesos_actor.raft.rules.command_rules import entry_error
 from tests.raft.registry_samples import CHANGED, F0, FOUND, FRAMEWORK, INFO, OTHER, S0, S1, denied, done, state
 
 RENTED = replace(INFO, ephemeral=True)
@@ -105,6 +104,7 @@ ANY: tuple[Any, ...] = (
     ExpireKeys(()),
     BanKey("b" * 40, "bob"),
     EndRestoreHold(),
+    RaiseRelease("0.6"),
     ArchiveFrameworks((F0,)),
     TransferJob(F0, Principal("ann"), 0, 0),
     SetJobWait(F0, 1, JobWait(Progress()), 0),
@@ -615,15 +615,6 @@ def test_the_journal_is_bounded_and_takes_no_event_twice() -> None:
     apply(s, AppendEvents("tasks", events[:-2]))
 
     assert done(apply(s, AppendEvents("tasks", events[-9:]))).events == events[5:]
-
-
-def test_a_new_command_waits_until_every_master_can_read_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("mesos_actor.raft.rules.command_rules.FIRST_VERSION", {SetCordon: BASE_VERSION + 1})
-
-    assert "upgrade" in str(entry_error(SetCordon(S0, None), BASE_VERSION, 10))
-    assert (
-        entry_error(SetCordon(S0, None), BASE_VERSION + 1, 10) is entry_error(MarkGone(S0, 1), BASE_VERSION, 10) is None
-    )
 
 
 @pytest.mark.parametrize(("version", "numbers"), [(5, [0, 1, 2]), (6, [1, 4, 5])])

@@ -73,6 +73,7 @@ COMMANDS = (
     "SetJobWait",
     "TransferJob",
     "EndRestoreHold",
+    "RaiseRelease",
     "ArchiveFrameworks",
     "RedeemInvitation",
     "RemoveKeys",

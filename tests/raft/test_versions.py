@@ -1,14 +1,15 @@
-"""Commands are written, and applied, by the newest rules that every master's release knows."""
+"""Commands are written, and applied, by the previous release's rules until the upgrade is finished."""
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.ids import OperationId, Principal, Role, Term
-from mesos_actor.protocol.messages.registry import BASE_VERSION, Propose, SetWeight
+from mesos_actor.protocol.messages.registry import BASE_VERSION, Propose, RaiseRelease, SetWeight
 from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, encode_proposal, proposal_of
-from tests.raft.group import Group, Letter, founded
+from tests.raft.group import founded
 
 ALICE = Principal("alice")
 NEXT_VERSION = BASE_VERSION + 1
@@ -21,65 +22,30 @@ def newer_rules(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mesos_actor.raft.state_machine.FORMAT_VERSION", NEXT_VERSION)
 
 
-def of_older_release(group: Group, *names: str) -> None:
-    """What these masters say is what the previous release says."""
+def test_newer_rules_begin_with_the_finish_and_stop_an_older_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+    older = founded(1).up["a"].machine
+    replica = founded(1).up["a"]
+    following = releases.THIS._replace(minor=releases.THIS.minor + 1)
+    finish = encode_proposal(Proposal(OperationId("x-P1"), Term(1), RaiseRelease(str(following))))
+    with monkeypatch.context() as patch:
+        patch.setattr(releases, "THIS", following)
+        assert replica.members.version == BASE_VERSION
+        replica.machine.apply(1, finish)
+        assert replica.members.version == NEXT_VERSION
 
-    def grow_old(letter: Letter) -> bool:
-        if letter.source in names:
-            origin = msgspec.structs.replace(letter.message.origin, version=BASE_VERSION)  # type: ignore[attr-defined]
-            letter.message = msgspec.structs.replace(letter.message, origin=origin)
-        return False
-
-    group.lose = grow_old
-
-
-def test_newer_rules_begin_when_the_last_master_knows_them() -> None:
-    group = founded()
-    of_older_release(group, "b", "c")
-    group.run(1)
-    versions = [group.up["a"].members.version]
-    of_older_release(group, "c")
-    group.run(1)
-    versions.append(group.up["a"].members.version)
-    group.heal()
-    group.run(1)
-
-    assert list(versions) == [BASE_VERSION, BASE_VERSION]
-    assert group.up["a"].members.version == NEXT_VERSION
-
-
-def test_a_master_that_was_not_heard_of_may_be_of_the_previous_release() -> None:
-    group = founded()
-    group.crash("c")
-    group.restart("b")
-    group.restart("a")
-    group.elect("a")
-
-    assert group.up["a"].members.version == BASE_VERSION
-
-
-@pytest.mark.parametrize("limit", [BASE_VERSION, BASE_VERSION - 1])
-def test_one_master_holds_the_version_for_all(limit: int) -> None:
-    group = founded()
-    seen = []
-    for name in "abc":
-        for other in "abc":
-            group.up[other].members.limit_version(limit if other == name else 0)
-        group.run(1)
-        seen.append(group.up["a"].members.version)
-
-    assert seen == [BASE_VERSION] * 3
-
-
-def test_a_single_master_uses_its_own_newest_version() -> None:
-    assert founded(1).up["a"].members.version == NEXT_VERSION
+    before = older.image()
+    with pytest.raises(StorageError, match=f"mesos-actor {following}"):
+        older.apply(1, finish)
+    with pytest.raises(StorageError, match=f"mesos-actor {following}"):
+        older.restore(replica.machine.image())
+    assert older.image() == before
 
 
 def test_the_first_command_ends_the_old_rules_of_a_restored_registry() -> None:
     machine = RegistryStateMachine()
     message = Propose(OperationId("x-P1"), Term(1), SetWeight(Role("r"), 1))
 
-    machine.apply(1, encode_proposal(proposal_of(message, NEXT_VERSION)))
+    machine.apply(1, encode_proposal(proposal_of(message, BASE_VERSION)))
 
     assert machine.state.version == BASE_VERSION
 

@@ -78,7 +78,7 @@ def test_job_files_and_settings_are_accepted() -> None:
     settings = load_config({}, {}, FROZEN / "settings.toml")
     assert len(settings.masters) == 3
     assert settings.master.offer_timeout_ms == 30_000
-    assert "max_registry_version counts as 9" in settings.retirement_warnings()[0]
+    assert any("max_registry_version" in text for text in settings.retirement_warnings())
 
 
 def _struct(*fields: Any, **options: Any) -> Any:

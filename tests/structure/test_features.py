@@ -26,14 +26,11 @@ def test_the_kernel_compares_no_name_of_a_kind() -> None:
 
 def test_the_registry_treats_each_kind_as_earlier_releases_do() -> None:
     """Otherwise the replicas of two releases would apply one log differently."""
-    rules = {
-        name: (kind.registry_version, kind.name_unique_in, kind.runs_to_completion, kind.has_copies)
-        for name, kind in KINDS.items()
-    }
+    rules = {name: (kind.name_unique_in, kind.runs_to_completion, kind.has_copies) for name, kind in KINDS.items()}
 
     assert {name: rules[name] for name in get_args(JobKind)} == {
-        "batch": (1, None, True, False),
-        "service": (1, "team", False, True),
-        "cron": (1, "team", False, False),
-        "actors": (4, "principal", False, False),
+        "batch": (None, True, False),
+        "service": ("team", False, True),
+        "cron": ("team", False, False),
+        "actors": ("principal", False, False),
     }

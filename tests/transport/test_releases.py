@@ -1,17 +1,20 @@
-"""A peer of another release is refused with a sentence that names both releases, and has no effect."""
+"""A peer whose release is too far away is refused with a sentence that names both releases, and has no effect."""
 
 from __future__ import annotations
 
 import pytest
 
 from mesos_actor import __version__
-from mesos_actor.protocol.ids import ContainerId, OperationId, Principal, Term, address
+from mesos_actor.protocol.ids import ContainerId, Node, OperationId, Principal, Term, address
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.messages.questions import Query, Refused
+from mesos_actor.protocol.releases import Release
 from mesos_actor.transport import codec, releases
 from mesos_actor.transport.security import Keys
 from tests.transport.zmq_world import ZmqEnd, ZmqWorld
 
+CLIENT = Node("peer:1")
+DAEMON = Node("tcp://h:1")
 QUERY = Query(OperationId("op-1"), "status")
 
 
@@ -84,8 +87,32 @@ def test_an_executor_that_has_outlived_an_upgrade_is_served(world: ZmqWorld, key
     [("job:ann", True), ("ann", False), ("cluster", False), ("agent:h1", False), ("invited:7", False)],
 )
 def test_only_the_keys_of_tasks_are_served_in_any_release(principal: str, is_served: bool) -> None:
-    assert releases.is_served("0.4.0", Principal(principal)) is is_served
-    assert releases.is_served(__version__, Principal(principal))
+    assert releases.is_served(CLIENT, "0.5.0", Principal(principal), may_client_be_newer=True) is is_served
+    assert releases.is_served(CLIENT, __version__, Principal(principal), may_client_be_newer=False)
+
+
+@pytest.mark.parametrize(
+    ("dialler", "at_agent", "served"),
+    [(CLIENT, False, "0.9.3 0.10.7"), (CLIENT, True, "0.9.3 0.10.7 0.11.0"), (DAEMON, False, "0.9.3 0.10.7 0.11.0")],
+)
+def test_who_is_served_by_0_10(monkeypatch: pytest.MonkeyPatch, dialler: Node, at_agent: bool, served: str) -> None:
+    monkeypatch.setattr("mesos_actor.protocol.releases.THIS", Release(0, 10))
+
+    for version in ("0.1.0", "0.8.9", "0.9.3", "0.10.7", "0.11.0", "0.12.0", "1.10.0", "x"):
+        is_served = releases.is_served(dialler, version, Principal("ann"), may_client_be_newer=at_agent)
+        assert is_served == (version in served.split())
+
+
+@pytest.mark.parametrize(
+    ("dialler", "version", "remedy"),
+    [(CLIENT, "0.11.0", "0.10 for the client"), (DAEMON, "0.8.0", "0.9 at h:1"), (DAEMON, "0.12.0", "0.11 at m:1")],
+)
+def test_a_refusal_names_what_to_install(
+    monkeypatch: pytest.MonkeyPatch, dialler: Node, version: str, remedy: str
+) -> None:
+    monkeypatch.setattr("mesos_actor.protocol.releases.THIS", Release(0, 10))
+
+    assert releases.describe_mismatch(Node("tcp://m:1"), dialler, version).endswith(f"install mesos-actor {remedy}")
 
 
 def test_what_a_peer_claims_as_its_release_is_short_and_printable() -> None:

@@ -10,8 +10,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from mesos_actor._version import __version__
-
+from ....protocol import releases
 from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId, node_of
 from ....protocol.messages.agents import (
     KillTask,
@@ -35,6 +34,7 @@ from ....protocol.messages.registry import (
 from ....protocol.messages.scheduler import AgentLost, OperationResult, Update
 from ....protocol.messages.values import Condition
 from ....protocol.ownership import GONE_TEXT, LOCAL
+from ....protocol.releases import are_neighbours
 from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL, Reason, TaskState
 from ....protocol.validation.hosts import removal_error
@@ -163,7 +163,7 @@ class AgentFailures(TermPart):
         self.lag.tick(ctx, tick_us)
 
         due, lost = self.liveness.tick(counts=may_blame)
-        here = Ping(self.term.number, connected=True, recovery_ms=self._recovery_ms(), followers=self._followers)
+        here = self._make_ping()
         away = Ping(self.term.number, connected=False)
         for agent_id in due:
             entry = self.cluster.agents[agent_id]
@@ -203,6 +203,7 @@ class AgentFailures(TermPart):
     @handles(Followers, sender=Sender.PORT)
     def on_followers(self, _ctx: Context, _sender: Address, message: Followers) -> None:
         self._followers = message.nodes
+        self.cluster.follower_releases = message.releases
 
     def _is_spared(self, ctx: Context, agent_id: AgentId) -> bool:
         """Whether an outage protects the agent. Its own silence counts, so a network that keeps failing and recovering
@@ -249,11 +250,11 @@ class AgentFailures(TermPart):
         if not self.lag.has_passed(ctx, self.term.since_us, self._return_us()):
             return []
 
-        # After a restore or an upgrade, an operator may still have to visit the hosts.
+        # After a restore, or an upgrade that shuts hosts out, an operator may still have to visit the hosts.
         if cluster.is_just_restored(ctx.now_us):
             return []
         missing = (agent for agent in self._expected if not self.portions.is_under_way(("join", agent.agent_id)))
-        return [agent.agent_id for agent in missing if agent.info.version in ("", __version__)]
+        return [agent.agent_id for agent in missing if are_neighbours(agent.info.agent_release, releases.THIS)]
 
     def _recovery_ms(self) -> int:
         """Return the value of `Ping.recovery_ms`."""
@@ -321,8 +322,15 @@ class AgentFailures(TermPart):
 
     def ping_now(self, ctx: Context, entry: AgentEntry) -> None:
         """Ask a connected agent for a Pong out of turn. A missing answer is not held against the agent."""
-        ping = Ping(self.term.number, recovery_ms=self._recovery_ms(), followers=self._followers, is_in_doubt=True)
-        ctx.send(entry.address, ping)
+        ctx.send(entry.address, replace(self._make_ping(), is_in_doubt=True))
+
+    def _make_ping(self) -> Ping:
+        return Ping(
+            self.term.number,
+            recovery_ms=self._recovery_ms(),
+            followers=self._followers,
+            cluster_release=self.cluster.finished_release,
+        )
 
     @handles(Pong, sender=Sender.KNOWN_AGENT)
     def on_pong(self, ctx: Context, entry: AgentEntry, message: Pong) -> None:

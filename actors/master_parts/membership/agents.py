@@ -597,6 +597,7 @@ class Agents(TermPart):
                 self.process.keeps_history,
                 self.cluster.last_number,
                 entry.admitted_us,
+                self.cluster.finished_release,
             ),
         )
         if len(missing) < len(joined.missing):

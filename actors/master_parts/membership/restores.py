@@ -44,6 +44,7 @@ class Restores(TermPart):
     def cluster_recovered(self, _ctx: Context, record: ClusterRecord) -> None:
         self._skipped = record.skipped_frameworks
         self._next_number = record.next_framework
+        self.cluster.finished_release = record.release
         self.cluster.backup_us = record.backup_us
         self.cluster.is_restore_held = record.is_restore_held
         self.cluster.restored_below = max((first for first, _ in record.skipped_frameworks), default=0)

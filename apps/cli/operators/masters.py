@@ -1,4 +1,4 @@
-"""The commands `masters`, `masters transfer`, `masters add` and `masters remove`."""
+"""The commands `masters`, `masters transfer`, `masters add`, `masters remove` and `finish-upgrade`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from typing import Annotated, Any
 import typer
 from typer import Argument, BadParameter
 
+from ....protocol import releases
+from ....protocol.messages.clients import FinishUpgrade
 from ....runtime import registry_client
+from ....runtime.client import new_id
 from ....runtime.config_values import host_and_port, join_host_port, name_of
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
@@ -32,6 +35,7 @@ MASTERS = (
     Column("LOG", lambda row: size(row["log_bytes"]) if "log_bytes" in row else "", right=True, optional=2),
     Column("HEARD", lambda row: _heard(row), right=True),
     Column("CLOCK", lambda row: _clock(row.get("ahead_ms")), right=True, optional=1),
+    Column("RELEASE", "version"),
     Column("DISK ID", lambda row: row.get("storage_id", "")[:8], optional=3),
 )
 
@@ -90,6 +94,7 @@ def master_rows(standings: list[MasterStatus]) -> list[dict[str, Any]]:
         else:
             row |= {
                 "state": "old leader" if description.state == "leader" and not row["leads"] else description.state,
+                "version": description.version,
                 "term": description.origin.term,
                 "cluster_id": description.origin.cluster_id,
                 "storage_id": description.origin.storage_id,
@@ -216,6 +221,20 @@ def _change(cluster: Connection, master: str, adds: bool) -> None:
         show = partial(setattr, doing, "text")
         cluster.call(lambda client: registry_client.change_masters(client, name, adds, show))
     print(f"{name} was {'added' if adds else 'removed'}")
+
+
+def finish_upgrade(cluster: Connection = CLUSTER) -> None:
+    """End the way back to the previous release, and allow what is new in this one.
+
+    All masters must run the release of this command. Hosts may still lag, and jobs with new keys then avoid them.
+    Afterwards, the previous release refuses the work directories of all upgraded masters and agents.
+
+    \b
+    Examples:
+      mesos-actor finish-upgrade
+    """
+    cluster.order(FinishUpgrade(new_id(), str(releases.THIS)))
+    print(f"the upgrade to {releases.THIS} is finished")
 
 
 masters = Subcommands(show_masters, transfer, add, remove)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from ....actors.constraints import Site, check_move_target
+from ....actors.constraints import check_move_target, site_of_row
 from ....features.job_client.shell import jobs
 from ....features.jobs.specs.services import ServiceSpec
 from ....features.jobs.summary import submitted_kind
@@ -36,14 +36,6 @@ def move_volume(cluster: Connection, volume: Row, target: HostRow, *, keeps_port
         poll(cluster, "volumes", {"role": volume["role"], "prefix": name}, progress.show)
 
 
-def _site_of(host: HostRow) -> Site:
-    return host["attributes"] | {
-        "hostname": host["hostname"],
-        "agent": host["agent_id"],
-        "isolation": host["isolation"],
-    }
-
-
 def _find_services(cluster: Connection, volume: Row) -> list[Row]:
     """Return the state of the services that use the volume, and of its own service even if that is down."""
     name, _, _ = volume["volume_id"].partition(".")
@@ -64,8 +56,8 @@ def _shape_of(service: Row) -> Resources:
 def _check_constraints(cluster: Connection, services: Sequence[Row], volume: Row, target: HostRow) -> None:
     """Raises InvalidInput if one of the services may not run on the target. The leader checks that too, but does not
     count the copies that are down."""
-    site = _site_of(target)
-    sites = {host["agent_id"]: _site_of(host) for host in cluster.query("agents")}
+    site = site_of_row(target)
+    sites = {host["agent_id"]: site_of_row(host) for host in cluster.query("agents")}
     task_ids = {user["task_id"] for user in volume["used_by"]}
     owner, _, _ = volume["volume_id"].partition(".")
     _, _, index = volume["volume_id"].rpartition(".")

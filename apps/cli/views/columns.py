@@ -127,7 +127,7 @@ AGENTS: Sequence[Column[HostRow]] = [
         "ATTRIBUTES", lambda host: ";".join(f"{name}:{value}" for name, value in host["attributes"].items()), optional=3
     ),
     Column("LEAVES", _departure, optional=2),
-    Column("RELEASE", lambda host: host["version"], optional=WIDE),
+    Column("RELEASE", lambda host: host["version"], optional=4),
     Column("RESOURCES", lambda host: amounts(host["resources"]), optional=WIDE),
     Column("CONDITIONS", _conditions, prose=True),
 ]

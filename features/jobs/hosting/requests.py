@@ -92,7 +92,7 @@ class Jobs:
         if not 0 <= message.numbers <= MAX_ALL:
             return "invalid", f"SubmitJob.numbers is {message.numbers}; reserve from 0 to {MAX_ALL}"
 
-        problem = framework_error(message.info, (), request.principal)
+        problem = self.cluster.addition_error(message) or framework_error(message.info, (), request.principal)
         if problem:
             return "invalid", problem
 

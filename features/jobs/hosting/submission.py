@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from ....actors.built_in_framework import BuiltInFramework
+from ....protocol import releases
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import OperationId
 from ....protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_SUBMITTED_CHUNKS, JobKind, SubmitJob
@@ -55,7 +56,9 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
 
         digest = hashlib.blake2b(b"".join(chunks), digest_size=16).hexdigest()
         info = self.info(scheduler.info())
-        return SubmitJob(OperationId(operation_id), self.kind, info, chunks, digest, numbers)
+        addition = releases.find_addition(getattr(scheduler, "spec", None))
+        release = str(releases.THIS) if addition else ""
+        return SubmitJob(OperationId(operation_id), self.kind, info, chunks, digest, numbers, addition, release)
 
 
 def check_record_size(size_bytes: int) -> None:

@@ -9,7 +9,7 @@ import json
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
-from ....actors.constraints import Constraint
+from ....actors.constraints import Constraint, site_of_row
 from ....protocol.ids import AgentId
 from ....protocol.messages.clients import QueryResult
 
@@ -51,7 +51,7 @@ class MatchingHosts:
         for row in rows:
             agent_id = row["agent_id"]
             is_open = row["mode"] not in _CLOSED
-            site = row["attributes"] | {"hostname": row["hostname"], "agent": agent_id, "isolation": row["isolation"]}
+            site = site_of_row(row)
             counts = row["state"] in _ADMITTED and (is_open or agent_id in occupied)
             if counts and all(constraint.holds_at(site) for constraint in constraints):
                 self._found[agent_id] = is_open

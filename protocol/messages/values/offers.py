@@ -1,5 +1,6 @@
 """Resource offers, the agents and frameworks between which they are made, and how a framework asks and answers."""
 
+from ... import releases
 from ...ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Principal, Role, TaskId
 from ...resources.bundle import Attributes, Resources
 from ...resources.operations import ResourceOperation
@@ -49,6 +50,19 @@ class AgentInfo(Value, frozen=True):
     """When an ephemeral host stops its tasks, by its own clock; 0: not known."""
     work_dir: str = ""
     """The path of its work directory; empty if it is not known."""
+    has_old_launcher: bool = False
+    """Whether its launcher has outlived an upgrade, and cannot apply all that the agent knows."""
+
+    @property
+    def agent_release(self) -> releases.Release:
+        """That of `version`. A simulated host, or one that a pool has yet to start, has the master's."""
+        return releases.parse_release(self.version) if self.version else releases.THIS
+
+    @property
+    def release(self) -> releases.Release:
+        """The newest release whose additions all reach a task there, through this master, the agent and launcher."""
+        usable = self.agent_release.previous if self.has_old_launcher else self.agent_release
+        return min(usable, releases.THIS)
 
     @property
     def place(self) -> tuple[str, str]:
@@ -191,6 +205,8 @@ class Offer(Value, frozen=True):
     """The ids of the role's volumes on the host that a task may borrow now; see `VolumeMount.borrowed`."""
     is_cordoned: bool = False
     """Whether the host takes only tasks that borrow one of those. See `Demand.borrows_volumes`."""
+    release: Id[str] = str(releases.FIRST_ROLLING)
+    """The newest release of mesos-actor, such as `0.6`, whose keys all work on the host."""
 
 
 class Launch(Value, frozen=True):

@@ -12,7 +12,7 @@ from tests.patience import UNTIL_REFUSED
 
 
 def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Cluster) -> None:
-    file = Path(bare.write_file("c.toml", "[master]\nmax_frameworks = 5\nmax_registry_version = 3\n"))
+    file = Path(bare.write_file("c.toml", "[master]\nmax_frameworks = 5\nelection_timeout_ms = 600\n"))
     options = ("--config", str(file), "--port", "0", "--work-dir", str(bare.directory / "w"), "--hostname", "h")
     process = bare.start("one", *options, "--isolation", "process")
     bare.masters = bare.ready("one")["address"]
@@ -23,7 +23,7 @@ def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Clus
     assert {row["setting"]: (row["old"], row["new"], row["result"]) for row in bare.json("reload")} == {
         "master.max_frameworks": ("5", "1", "applied"),
         "agent.gc_delay_ms": ("604800000", "1000", "applied"),
-        "master.max_registry_version": ("3", "0", "applied"),
+        "master.election_timeout_ms": ("600", "0", "applied"),
         "master.history_max_age_ms": ("34560000000", "0", "needs restart"),
         "hostname": ("h", "other", "overridden"),
     }
@@ -49,13 +49,12 @@ def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Clus
         (
             "cluster",
             "ReloadSettings",
-            ["agent.gc_delay_ms=1000", "master.max_frameworks=1", "master.max_registry_version=0"],
+            ["agent.gc_delay_ms=1000", "master.election_timeout_ms=0", "master.max_frameworks=1"],
             "ok",
         ),
         ("cluster", "ReloadSettings", [], "invalid"),
         ("local", "ReloadSettings", ["agent.gc_delay_ms=604800000", "master.max_frameworks=9"], "ok"),
     ]
-    bare.ok("access", "set", "olga", "--rights", "view")  # needs version 4 of the registry
 
 
 def test_the_ports_use_reloaded_settings(bare: Cluster) -> None:

@@ -39,6 +39,8 @@ NOT_IN_A_CALM_RUN = {
     "ApplyTeams": "repeated in the tests of teams",
     **dict.fromkeys(("ApplyPool", "RemovePool"), "repeated in the tests of pools"),
     **dict.fromkeys(("Vacate", "Vacated"), "lost in the tests of results"),
+    "FinishUpgrade": "repeated in the tests of upgrades",
+    "NoteRelease": "stays within a process",
     "ReleaseRestored": "repeated in the tests of restores",
     "TakeOverJob": "repeated in the tests of members",
     "ChangeResources": "its answer is lost in the tests of volumes",

@@ -68,6 +68,7 @@ ORDERS: dict[str, type[AnyStep] | None] = {
     "ApplyPool": workload.ApplyPool,
     "ReleaseRestored": workload.ReleaseRestored,
     "RemovePool": workload.RemovePool,
+    "FinishUpgrade": None,  # needs two releases, so cluster/test_upgrades.py draws it
     # These decide who may do what. The invariants of access check them.
     **dict.fromkeys(("TakeOverJob", "RemoveSecret", "Invite", "RevokeKeys")),
     **dict.fromkeys(("SetHttpSecret", "SignIn")),

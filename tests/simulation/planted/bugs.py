@@ -157,8 +157,8 @@ BLIND = (
         "recovery",
         "A host that dies together with the leader is missed only after ten minutes, and its services stay down.",
         "actors.master_parts.membership.agent_failures",
-        old='if agent.info.version in ("", __version__)]',
-        new='if agent.info.version not in ("", __version__)]',
+        old="if are_neighbours(",
+        new="if not are_neighbours(",
     ),
     Bug(
         "short-outage-ends-host",

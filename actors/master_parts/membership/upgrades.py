@@ -1,0 +1,49 @@
+"""The leader's part in finishing an upgrade: it stores the cluster's new release, and tells the agents."""
+
+from __future__ import annotations
+
+from ....protocol import releases
+from ....protocol.ids import Address
+from ....protocol.messages.clients import FinishUpgrade
+from ....protocol.messages.registry import Committed, RaiseRelease
+from ....protocol.messages.scheduler import OperationResult
+from ....protocol.senders import Sender
+from ...actor import Context, handles
+from ...composition import after_commit
+from ...leader_state.registry_client import Operation, RegistryClient, request_of
+from ...leader_state.term_tables import TermPart, TermTables
+from .agent_failures import AgentFailures
+
+
+class Upgrades(TermPart):
+    """Handles FinishUpgrade. The registry refuses the command while another master lags or is silent."""
+
+    def __init__(self, tables: TermTables, registry: RegistryClient, failures: AgentFailures) -> None:
+        super().__init__(tables)
+        self.registry = registry
+        self.failures = failures
+
+    @handles(FinishUpgrade, sender=Sender.OPERATOR)
+    def on_finish(self, ctx: Context, sender: Address, message: FinishUpgrade) -> None:
+        command = RaiseRelease(str(releases.THIS))
+        if message.release != command.release:
+            text = (
+                f"The leading master runs mesos-actor {command.release}, and this command "
+                f"{releases.parse_release(message.release)}; install the new release on all masters, and finish there"
+            )
+            self.replies.refuse(ctx, sender, message, "invalid", text)
+        elif self.cluster.is_upgrade_finished:
+            ctx.send(sender, OperationResult(message.operation_id, ok=True))
+        else:
+            self.registry.propose(ctx, command, command, request_of(ctx, sender, message))
+
+    @after_commit(RaiseRelease)
+    def release_raised(self, ctx: Context, operation: Operation, _committed: Committed) -> None:
+        self.cluster.finished_release = str(releases.THIS)
+        self.cluster.changes.note(("master",))
+        for agent in self.cluster.agents.values():
+            if agent.connected:
+                self.failures.ping_now(ctx, agent)
+
+        ctx.log("upgrade_finished", release=self.cluster.finished_release, principal=operation.principal)
+        self.registry.answer_done(ctx, operation)

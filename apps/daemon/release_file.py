@@ -1,0 +1,79 @@
+"""The file `release` in a daemon's directory, which names the oldest release that may use the directory.
+
+The file is read before anything else is opened, so a daemon that is refused has changed nothing.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+from ...protocol import releases
+from ...protocol.errors import ConfigError
+from ...protocol.ids import Address, Principal
+from ...protocol.messages.agents import NoteRelease
+from ...protocol.messages.base import Message
+from ...protocol.ports import BasePort
+from ...protocol.releases import Release
+from ...protocol.senders import Sender, may_send
+
+RELEASE_FILE = "release"
+RETRY_US = 10_000_000
+ACCEPTS: Mapping[type[Message], Sender] = {NoteRelease: Sender.PORT}
+
+
+def check_release(directory: Path) -> Release | None:
+    """Return the directory's release; None if it has none yet. Raises ConfigError if this release must not use the
+    directory, and OSError."""
+    path = directory / RELEASE_FILE
+    try:
+        found = releases.parse_release(path.read_text(errors="replace"))
+    except FileNotFoundError:
+        return None
+
+    if found < releases.FIRST_ROLLING:
+        raise ConfigError(f"{path}: is damaged; delete the file, and start the release that has last run here")
+    if found > releases.THIS:
+        raise ConfigError(
+            f"work_dir: the upgrade of {directory} to mesos-actor {found} was finished, so {releases.THIS} cannot use "
+            f"it any more; install mesos-actor {found}"
+        )
+    if not releases.are_neighbours(found, releases.THIS):
+        raise ConfigError(
+            f"work_dir: {directory} is of mesos-actor {found}, and an upgrade cannot skip a release; install "
+            f"mesos-actor {Release(found.major, found.minor + 1)}, and finish that upgrade first"
+        )
+    return found
+
+
+class ReleasePort(BasePort):
+    """Keeps the file up to date. Its constructor raises as `check_release` does."""
+
+    def __init__(self, directory: Path) -> None:
+        self._path = directory / RELEASE_FILE
+        self._release = check_release(directory)
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if may_send(ACCEPTS, principal, message) and isinstance(message, NoteRelease):
+            self.note(message.release)
+        else:
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+
+    def note(self, cluster_release: str) -> None:
+        """Raise the directory's release to the cluster's. That of an agent that lags rises only to the agent's own."""
+        release = min(releases.parse_release(cluster_release), releases.THIS)
+        if self._release is None or release > self._release:
+            self._release = release
+            self._write()
+
+    def _write(self) -> None:
+        partial = self._path.with_suffix(".new")
+        try:
+            with partial.open("w") as file:
+                print(self._release, file=file, flush=True)
+                os.fsync(file.fileno())
+            partial.replace(self._path)
+        except OSError as error:
+            self._outlet.log("release_not_noted", "warning", text=f"{self._path}: {error.strerror}; trying again")
+            self._outlet.call_later(RETRY_US, self._write)

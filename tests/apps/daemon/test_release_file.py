@@ -1,0 +1,36 @@
+"""A directory names the oldest release that may use it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.apps.daemon.release_file import RELEASE_FILE, ReleasePort, check_release
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.releases import Release
+
+
+@pytest.fixture(autouse=True)
+def release_0_10(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(releases, "THIS", Release(0, 10))
+
+
+def test_the_release_follows_the_clusters_but_never_falls_or_passes_the_daemons(tmp_path: Path) -> None:
+    noted = []
+    for cluster_release in ("0.9", "0.11", "0.9"):
+        ReleasePort(tmp_path).note(cluster_release)
+        noted.append(str(check_release(tmp_path)))
+
+    assert noted == ["0.9", "0.10", "0.10"]
+
+
+@pytest.mark.parametrize(
+    ("text", "remedy"), [("0.11\n", "install mesos-actor 0.11"), ("0.8\n", "install mesos-actor 0.9"), ("", "damaged")]
+)
+def test_a_directory_of_another_release_is_refused(tmp_path: Path, text: str, remedy: str) -> None:
+    (tmp_path / RELEASE_FILE).write_text(text)
+
+    with pytest.raises(ConfigError, match=remedy):
+        ReleasePort(tmp_path)

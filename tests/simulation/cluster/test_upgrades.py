@@ -1,0 +1,156 @@
+"""A new key is never ignored, and is not stored before the upgrade is finished. `umask` plays the new key."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.actors.constraints import parse_constraint
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.specs import task_shape
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.ids import OperationId, Role
+from mesos_actor.protocol.messages.clients import FinishUpgrade, SetRoleWeight
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import AgentInfo
+from mesos_actor.raft.membership import Membership
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.plan import Plan
+from mesos_actor.testing import cluster, faults
+from tests.features.jobs.job_cluster import ask, data_of, outcome, rows, submission, submit
+
+OLD = releases.THIS
+NEW = OLD._replace(minor=OLD.minor + 1)
+FINISH = FinishUpgrade(OperationId("finish"), str(NEW))
+
+
+def batch(**keys: Any) -> dict[str, Any]:
+    return {"name": "b", "task": [{"name": "t", "command": ["sleep", "2"], "instances": 8, "umask": "027", **keys}]}
+
+
+class Scene:
+    """The masters of an old cluster have got the new release, and so has agent1. agent0 lags."""
+
+    def __init__(self, patch: pytest.MonkeyPatch, plan: Plan | None = None) -> None:
+        self.sim = cluster(agents=0, masters=3, plan=plan)
+        for release in (OLD, NEW):
+            self.sim.add_agent(settings={"version": f"{release}.3"})
+        self.sim.run(3)
+
+        patch.setattr(releases, "THIS", NEW)
+        patch.setattr(releases, "ADDITIONS", frozenset({"Shape.umask", "Command.umask", "SetWeight"}))
+        for master in self.sim.masters:
+            master.crash()
+            master.start()
+            self.sim.run(5)
+
+        self.hosts_of_launches: set[str] = set()
+        self.sim.world.listen(LaunchContainer, lambda host, _launch: self.hosts_of_launches.add(host))
+
+
+def titles(sim: SimCluster) -> list[str]:
+    return [problem["title"] for problem in rows(sim, "problems", "cluster")]
+
+
+def live_through_an_upgrade(patch: pytest.MonkeyPatch, seed: int) -> None:
+    kinds = ("crash", "pause", "isolate", "lose", "delay")
+    scene = Scene(patch, Plan.of([faults.RandomFaults(seed, kinds, at_us=20_000_000)]))
+    sim = scene.sim
+    sim.run(random.Random(seed).uniform(0, 10))
+
+    assert "finish-upgrade" in ask(sim, submission(sim, "batch", batch())).text, "it is stored too early"
+    while "does not answer" in ask(sim, FINISH, "cluster").text:
+        sim.run(1)
+    assert outcome(sim, submit(sim, "batch", batch())).startswith("finished"), "the job fails"
+    assert scene.hosts_of_launches == {"agent1"}, "the key is ignored"
+
+    sim.run(60)
+    assert {agent.actor.registration.cluster_release for agent in sim.agents} == {NEW}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(10))
+def test_a_new_key_waits_for_the_finish_and_then_avoids_old_hosts(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    live_through_an_upgrade(monkeypatch, seed)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("owner", "name", "bug", "harm"),
+    [
+        (ClusterState, "addition_error", lambda *_: "", "it is stored too early"),
+        (task_shape, "release_constraints", lambda _spec: (), "the job fails"),
+        (AgentInfo, "release", NEW, "the key is ignored"),
+    ],
+)
+def test_a_planted_bug_is_found(
+    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, bug: object, harm: str
+) -> None:
+    monkeypatch.setattr(owner, name, bug)
+
+    with pytest.raises(AssertionError, match=harm):
+        live_through_an_upgrade(monkeypatch, 0)
+
+
+def test_before_the_finish_nothing_new_is_launched_or_stored(monkeypatch: pytest.MonkeyPatch) -> None:
+    scene = Scene(monkeypatch)
+    sim = scene.sim
+    weight = SetRoleWeight(OperationId("weight"), Role("lab"), 2_000)
+
+    assert titles(sim) == [f"1 host lacks release {NEW}", f"The upgrade to {NEW} is not finished"]
+    assert "finish-upgrade" in ask(sim, weight, "cluster").text
+    sim.add_framework(lambda: Batch(batch_spec(batch())))
+    sim.run(10)
+    assert not scene.hosts_of_launches
+
+    for _repeat in range(2):
+        data_of(ask(sim, FINISH, "cluster"))
+    data_of(ask(sim, weight, "cluster"))
+
+
+def test_why_names_the_release_that_a_waiting_job_needs(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = Scene(monkeypatch).sim
+    data_of(ask(sim, FINISH, "cluster"))
+
+    job = submit(sim, "batch", batch(constraints=["hostname==agent0"]))
+    sim.run(5)
+
+    texts = [refusal.text for refusal in sim.leader.scheduling.explain(job, 0)]
+    assert f"mesos-actor>={NEW}: the host has mesos-actor {OLD}" in texts
+
+
+def test_only_an_operator_of_the_new_release_finishes_and_only_with_all_masters(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    sim = Scene(monkeypatch).sim
+    assert ask(sim, FINISH, "ann").reason == "unauthorized"
+    assert f"this command {OLD}" in ask(sim, replace(FINISH, release=str(OLD)), "cluster").text
+
+    follower = next(master for master in sim.masters if not master.leads)
+    name = follower.replica.name
+    follower.crash()
+    sim.run(3)
+    assert f"Master {name} does not answer" in ask(sim, FINISH, "cluster").text
+
+    origin = Membership.origin
+    monkeypatch.setattr(
+        Membership,
+        "origin",
+        lambda members, term: replace(
+            origin(members, term), release=str(OLD if members.identity.member == name else NEW)
+        ),
+    )
+    follower.start()
+    sim.run(5)
+    assert f"Master {name} runs mesos-actor {OLD}" in ask(sim, FINISH, "cluster").text
+    assert titles(sim) == [f"1 master lacks release {NEW}", f"1 host lacks release {NEW}"]
+
+
+def test_releases_are_not_compared_as_decimals() -> None:
+    assert parse_constraint("mesos-actor>=0.9").holds_at({"mesos-actor": "0.10"})
+    assert not parse_constraint("mesos-actor>=0.10").holds_at({"mesos-actor": "0.9"})

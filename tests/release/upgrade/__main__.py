@@ -1,4 +1,4 @@
-"""An upgrade from the previous release to the checkout, under a full queue, as docs/operate/maintenance.md says.
+"""An upgrade of all hosts at once from 0.5.0 to the checkout, under a full queue (docs/operate/maintenance.md).
 
     python -m tests.release.upgrade [--base REVISION] [--cgroups]
 
@@ -21,7 +21,6 @@ import os
 import re
 import shlex
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -186,15 +185,8 @@ class Site(ClusterProcesses):
             assert self.names_both_releases(error), error
         assert "refused" not in [row["name"] for row in self.m1.rows("jobs")]
 
-    def hold_registry(self) -> None:
-        self.m1.ok("registry", "export", "before-upgrade.json")
-        (setting,) = re.findall(r"max_registry_version = \d+", (ROOT / "docs/operate/maintenance.md").read_text())
-        self.m1.config.write_text(f"{self.m1.config.read_text()}[master]\n{setting}\n")
-
     def finish(self) -> None:
-        self.m1.config.write_text(re.sub(r"max_registry_version.*", "", self.m1.config.read_text()))
-        assert self.m1.daemon is not None
-        self.m1.daemon.signal(signal.SIGHUP)
+        self.m1.ok("finish-upgrade")
         self.m1.ok("status")
         self.check(self.new)
 
@@ -425,7 +417,7 @@ def rehearse(releases: Path, *, has_cgroups: bool) -> None:
             site.start_work()
         site.check(site.old)
         tell(f"{len(site.pids)} tasks and an actor run on {site.old.version}, in {site.directory}")
-        site.hold_registry()
+        site.m1.ok("registry", "export", "before-upgrade.json")
         site.move_to(site.new, "new")
         if not has_cgroups:
             site.move_to(site.old, "old")

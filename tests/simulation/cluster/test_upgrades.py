@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor import Command, Framework, Offer, Resources, Status, Task
+from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.constraints import parse_constraint
 from mesos_actor.actors.leader_state.cluster_state import ClusterState
-from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.specs import task_shape
-from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol import releases
-from mesos_actor.protocol.ids import OperationId, Role
+from mesos_actor.protocol.ids import OperationId, Role, TaskId
 from mesos_actor.protocol.messages.clients import FinishUpgrade, SetRoleWeight
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import AgentInfo
@@ -53,19 +54,54 @@ class Scene:
         self.sim.world.listen(LaunchContainer, lambda host, _launch: self.hosts_of_launches.add(host))
 
 
+class Heedless(Framework):
+    """Launches one task with the new field on each host, whatever its release."""
+
+    def __init__(self) -> None:
+        self.messages: dict[str, str] = {}
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        for offer in offers:
+            if offer.hostname in self.messages:
+                self.decline(offer)
+            else:
+                self.messages[offer.hostname] = ""
+                task = Task(
+                    task_id=TaskId(offer.hostname),
+                    resources=Resources.of(cpus=1, mem=32),
+                    command=Command(("true",), umask=0o27),
+                )
+                self.accept(offer, [task])
+
+    def on_update(self, status: Status) -> None:
+        self.messages[status.task_id] = status.message
+
+
 def titles(sim: SimCluster) -> list[str]:
     return [problem["title"] for problem in rows(sim, "problems", "cluster")]
 
 
+def draw_faults(rng: random.Random) -> Iterator[faults.AnyFault]:
+    for host in ("master0", "master1", "master2", "agent0", "agent1"):
+        kind: Callable[[str, int, int], faults.AnyFault] = rng.choice([faults.Crash, faults.Pause, faults.Isolate])
+        yield kind(host, rng.randrange(20 * SECOND_US, 35 * SECOND_US), rng.randrange(1, 10 * SECOND_US))
+
+
 def live_through_an_upgrade(patch: pytest.MonkeyPatch, seed: int) -> None:
-    kinds = ("crash", "pause", "isolate", "lose", "delay")
-    scene = Scene(patch, Plan.of([faults.RandomFaults(seed, kinds, at_us=20_000_000)]))
+    rng = random.Random(seed)
+    scene = Scene(patch, Plan.of(list(draw_faults(rng))))
     sim = scene.sim
-    sim.run(random.Random(seed).uniform(0, 10))
+    sim.run(rng.uniform(0, 15))
 
     assert "finish-upgrade" in ask(sim, submission(sim, "batch", batch())).text, "it is stored too early"
-    while "does not answer" in ask(sim, FINISH, "cluster").text:
-        sim.run(1)
+    for _attempt in range(30):
+        if "does not answer" not in ask(sim, FINISH, "cluster").text:
+            break
+        sim.run(5)
+
+    for master in sim.masters:
+        master.crash()
+        master.start()
     assert outcome(sim, submit(sim, "batch", batch())).startswith("finished"), "the job fails"
     assert scene.hosts_of_launches == {"agent1"}, "the key is ignored"
 
@@ -104,13 +140,20 @@ def test_before_the_finish_nothing_new_is_launched_or_stored(monkeypatch: pytest
 
     assert titles(sim) == [f"1 host lacks release {NEW}", f"The upgrade to {NEW} is not finished"]
     assert "finish-upgrade" in ask(sim, weight, "cluster").text
-    sim.add_framework(lambda: Batch(batch_spec(batch())))
+    early = Heedless()
+    sim.add_framework(early)
     sim.run(10)
+    assert "finish-upgrade" in early.messages["agent1"]
     assert not scene.hosts_of_launches
 
     for _repeat in range(2):
         data_of(ask(sim, FINISH, "cluster"))
     data_of(ask(sim, weight, "cluster"))
+    late = Heedless()
+    sim.add_framework(late)
+    sim.run(10)
+    assert f"needs mesos-actor {NEW}" in late.messages["agent0"]
+    assert scene.hosts_of_launches == {"agent1"}
 
 
 def test_why_names_the_release_that_a_waiting_job_needs(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,3 +12,7 @@ mesos_actor_isolation: cgroups
 # TOML that is appended to master.toml and agent.toml.
 mesos_actor_master_settings: ""
 mesos_actor_agent_settings: ""
+# The name under which upgrade.yml looks for this host in `mesos-actor hosts`. Set it if the settings give a `hostname`.
+mesos_actor_hostname: ""
+# How often to look for a restarted master or agent, two seconds apart.
+mesos_actor_retries: 30

@@ -60,7 +60,7 @@
   until: >-
     mesos_actor_state.rc == 0 and
     mesos_actor_state.stdout | from_json | rejectattr("state", "in", ["leader", "follower"]) | list == []
-  retries: 30
+  retries: "{{ mesos_actor_retries }}"
   delay: 2
   when:
     - "'master' in mesos_actor_roles"

@@ -1,55 +1,101 @@
 """What docs/reference/compatibility.md promises, as it is in this checkout.
 
-    python -m tests.release.promises      freezes it in tests/release/.frozen, for a release
+    python -m tests.release.promises      freezes it in tests/release/.frozen/MAJOR.MINOR, for a release
 
 An interface is a table: for each member of each owner, such as a field of a message, its traits. A later release keeps
-every member with all its traits, and may add owners, traits, and members that are `optional`.
+every member with all its traits, and may add owners, traits, and members that are `optional`. additions.py has the
+further rules for what is added.
 """
 
 from __future__ import annotations
 
 import inspect
 import json
+import pkgutil
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
-from types import ModuleType
-from typing import Any
+from types import ModuleType, UnionType
+from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 import msgspec
 from msgspec import inspect as kinds
 
+import mesos_actor
+from mesos_actor.actors import endpoint_list
+from mesos_actor.actors.problems.problem import Problem
 from mesos_actor.apps.cli.app import command_tree
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.daemon import config
-from mesos_actor.features.calls import lane
-from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls import lane, values
+from mesos_actor.features.calls.shell import arrays, pickling, results, unpickling, wire
+from mesos_actor.features.history import job_rows
+from mesos_actor.features.job_client.shell.output_files import OutputPlan
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord
+from mesos_actor.features.jobs.batch.mounts import VolumeHomes
+from mesos_actor.features.jobs.batch.records import Leftover
 from mesos_actor.features.jobs.cron import Cursor, Run
+from mesos_actor.features.jobs.hosting.condensed import CondensedLog
 from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.report.sums import TaskSums
+from mesos_actor.features.jobs.service import autoscaler, probe_task
 from mesos_actor.features.jobs.service.copies import Copy, Desired, Former, Trial
 from mesos_actor.features.jobs.service.desired import Revision
+from mesos_actor.features.jobs.service.scheduler import _SlowStop
+from mesos_actor.features.jobs.specs.cron import CronTiming
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.features.pmi.shell import link
+from mesos_actor.features.pools.spec import PoolFile
+from mesos_actor.features.results import saver, upload
+from mesos_actor.features.slurm import listing
 from mesos_actor.features.slurm.request import Request as SlurmRequest
+from mesos_actor.features.slurm.shell.main import INTERNAL
+from mesos_actor.features.slurm.step_log import StepRecord
 from mesos_actor.features.user_actors import frames
 from mesos_actor.features.user_actors.directory import Entry
+from mesos_actor.features.user_actors.shell.cluster import _Portable
+from mesos_actor.features.user_actors.state import _Receipts
+from mesos_actor.features.user_actors.supervisor import NamespaceSpec
+from mesos_actor.isolation.devices.selection import _Bindings
 from mesos_actor.isolation.disk.isolator import DiskRecord
+from mesos_actor.isolation.images import store
 from mesos_actor.isolation.network.plan import Endpoint
 from mesos_actor.isolation.output.files import Layout
+from mesos_actor.isolation.pipeline.peaks import Peak
 from mesos_actor.isolation.pipeline.records import Assigned, ExecContext
-from mesos_actor.protocol.messages import MESSAGES, RECORDS, exec_sessions, executors, questions
+from mesos_actor.isolation.retention.ages import Stamp
+from mesos_actor.isolation.transfer import records as transfers
+from mesos_actor.protocol import errors, instructions, releases, rows
+from mesos_actor.protocol.curves import Curve
+from mesos_actor.protocol.messages import (
+    MESSAGES,
+    RECORDS,
+    clients,
+    exec_sessions,
+    executors,
+    history,
+    jobs,
+    questions,
+    scheduler,
+)
 from mesos_actor.raft.backup import Backup, encode_backup
 from mesos_actor.raft.log import Identity
 from mesos_actor.raft.segment import EntryRecord, Header, VoteRecord
 from mesos_actor.raft.snapshot import Snapshot
 from mesos_actor.raft.state_machine import Image, Proposal
 from mesos_actor.transport.invitations import Token
-from scripts.generate.pages import job_files
+from scripts.generate.pages import job_files, json_rows
 from tests import python_api
 from tests.damage.specimens import SPECIMENS
+from tests.release.answers import sample_answers
 
 FROZEN = Path(__file__).with_name(".frozen")
-"""Hidden, or else it would travel with every actor and function that a test sends to a cluster."""
+"""The samples of 0.5.0, and a folder for each later release. Hidden, or else it would travel with every actor and
+function that a test sends to a cluster."""
+RETIRED: list[str] = []
+"""What this release still accepts but no longer needs, as `OWNER` or `OWNER MEMBER`. The list is frozen with the
+samples, and the next release may remove what it names."""
 OPTIONAL = "optional"
 Interface = dict[tuple[str, str], set[str]]
 Member = tuple[str, str, list[str]]
@@ -67,14 +113,47 @@ JOBS = (
     Revision,
     SlurmRequest,
     Entry,
+    BatchSpec,
+    CronTiming,
+    PoolFile,
+    NamespaceSpec,
+    OutputPlan,
+    VolumeHomes,
+    Leftover,
+    jobs.ScaleDecision,
+    scheduler.Identity,
+    probe_task._Record,
+    _SlowStop,
+    _Receipts,
 )
-CONTAINERS = (ExecContext, Assigned, DiskRecord, Endpoint, Layout)
+CONTAINERS = (ExecContext, Assigned, DiskRecord, Endpoint, Layout, Peak, Stamp, Curve, StepRecord, _Bindings)
+IMAGES = (store.StoredImage, store._LayerRecord, store._Name)
+HISTORY = (history.HistoryRows, history.AccountingState, job_rows._Header, CondensedLog)
+RESULTS = (upload.Sandbox, saver._Saved, saver._Progress)
+STORED = (*RECORDS.values(), *REGISTRY, *JOBS, *CONTAINERS, *IMAGES, *HISTORY, *RESULTS)
+PAYLOADS = (clients.Needs, clients.TimeRequest, jobs.JobPage, autoscaler.Reading, values.Manifest, Token)
+"""What travels as text or bytes, so that no message declares its type."""
+PICKLED = (
+    unpickling.resolve_handle,
+    pickling.apply_to_chunk,
+    arrays._make_storage,
+    arrays._make_typed_storage,
+    results._rebuilt,
+    _Portable,
+)
+"""The private names that the library puts into pickles."""
 
 
-def broken(frozen: Interface, now: Interface) -> list[str]:
-    """A line for each promise of `frozen` that `now` does not keep."""
+def broken(frozen: Interface, now: Interface, retired: Collection[str] = ()) -> list[str]:
+    """A line for each promise of `frozen` that `now` does not keep. `retired` is the previous release's RETIRED."""
     owners = {owner for owner, _ in frozen}
-    faults = dict.fromkeys(frozen.keys() - now.keys(), "is gone")
+    removed_owners = set(retired) - {owner for owner, _ in now}
+    faults = {}
+    for owner, member in frozen.keys() - now.keys():
+        is_dispensable = f"{owner} {member}" in retired and OPTIONAL in frozen[owner, member]
+        if not (is_dispensable or owner in removed_owners):
+            faults[owner, member] = "is gone"
+
     faults |= {
         key: f"has lost {sorted(lost)}" for key in frozen.keys() & now.keys() if (lost := frozen[key] - now[key])
     }
@@ -91,8 +170,10 @@ def _frozen_name(cls: type) -> str:
     return {"StoredJob": "Job"}.get(cls.__name__, cls.__name__)
 
 
-def _name(cls: type) -> str:
+def owner_of(cls: type) -> str:
     """With the source folder or the feature, since several have a `Request`."""
+    if cls.__module__ == instructions.__name__:
+        return f"instructions.{cls.__name__}"
     return f"{cls.__module__.replace('features.', '').split('.')[1]}.{_frozen_name(cls)}"
 
 
@@ -119,27 +200,41 @@ def _shapes(kind: Any, found: list[Any]) -> list[str]:
     return [type(kind).__name__.removesuffix("Type").lower()]
 
 
-def encoded(*classes: type) -> Iterator[Member]:
-    """The fields of these classes and of all inside them. A default is not sent, so it is part of the format."""
-    found: list[Any] = list(kinds.multi_type_info(classes))
-    seen = set()
+def reachable(*types: Any) -> list[Any]:
+    """msgspec's descriptions of the classes in these types, and of all inside them."""
+    found: list[Any] = []
+    for kind in kinds.multi_type_info(types):
+        _shapes(kind, found)
+
+    by_owner: dict[str, Any] = {}
     for kind in found:
-        if kind.cls in seen:
-            continue
-        seen.add(kind.cls)
+        owner = owner_of(kind.cls)
+        if owner not in by_owner:
+            by_owner[owner] = kind
+            for field in kind.fields:
+                _shapes(field.type, found)
+        assert by_owner[owner].cls is kind.cls, f"{kind.cls} and {by_owner[owner].cls} need different names"
+    return list(by_owner.values())
+
+
+def encoded(*types: Any) -> Iterator[Member]:
+    """The fields of these classes and of all inside them. A default is not sent, so it is part of the format."""
+    for kind in reachable(*types):
         is_array = getattr(kind, "array_like", True)
         tag = [f"{kind.tag_field}={kind.tag}"] if getattr(kind, "tag", None) else []
-        yield _name(kind.cls), "-", ["array" if is_array else "map", *tag]
+        yield owner_of(kind.cls), "-", ["array" if is_array else "map", *tag]
         for at, field in enumerate(kind.fields):
             default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
             if default is msgspec.NODEFAULT:
                 default = "(unset)"
             need = ["required"] if field.required else [OPTIONAL, f"= {msgspec.json.encode(default).decode()}"]
-            yield _name(kind.cls), field.encode_name, [*_shapes(field.type, found), *need, *[f"#{at}"] * is_array]
+            yield owner_of(kind.cls), field.encode_name, [*_shapes(field.type, []), *need, *[f"#{at}"] * is_array]
 
 
 def on_the_wire() -> Iterator[Member]:
-    return encoded(*MESSAGES.values(), Token, *_structs_of(lane, wire, frames))
+    return encoded(
+        *MESSAGES.values(), *PAYLOADS, link._DECODER.type, *_structs_of(lane, wire, frames, instructions, transfers)
+    )
 
 
 def inside_tasks() -> Iterator[Member]:
@@ -154,7 +249,73 @@ def _structs_of(*modules: ModuleType) -> list[type]:
 
 
 def on_disk() -> Iterator[Member]:
-    return encoded(*RECORDS.values(), *REGISTRY, *JOBS, *CONTAINERS)
+    return encoded(*STORED)
+
+
+def _row_shapes(kind: Any, found: list[Any]) -> list[str]:
+    """Like `_shapes`, for an annotation: msgspec cannot describe a union of several kinds of rows."""
+    origin = get_origin(kind)
+    if origin is Literal:
+        return [repr(value) for value in get_args(kind)]
+    if origin:
+        inner = [shape for part in get_args(kind) if part is not ... for shape in _row_shapes(part, found)]
+        return inner if origin in (Union, UnionType) else [f"{origin.__name__} of {shape}" for shape in inner]
+
+    if (is_typeddict(kind) or hasattr(kind, "__struct_fields__")) and kind not in found:
+        found.append(kind)
+    return [getattr(kind, "__supertype__", kind).__name__]
+
+
+def declared_rows() -> Iterator[Member]:
+    """The declared rows of queries and of `--json`. Their readers ignore a new key, but do not expect a new null."""
+    declared: list[Any] = [Problem, TaskSums, endpoint_list.Endpoint, listing._Row, listing.Place]
+    for module in pkgutil.iter_modules(rows.__path__, f"{rows.__name__}."):
+        declared += filter(is_typeddict, vars(pkgutil.resolve_name(module.name)).values())
+
+    for command, printed in json_rows.PRINTED.items():
+        yield "--json", command, [*_row_shapes(printed, declared), OPTIONAL]
+    for row in declared:
+        for key, kind in get_type_hints(row).items():
+            shapes = _row_shapes(kind, declared)
+            presence = ["always"] * (key not in getattr(row, "__optional_keys__", ()))
+            yield owner_of(row), key, [*shapes, *presence, *["not null"] * ("NoneType" not in shapes), OPTIONAL]
+
+
+def _paths(value: Any, path: str) -> Iterator[tuple[str, str]]:
+    if value is not None:
+        yield path, "number" if type(value) in (int, float) else type(value).__name__
+    if isinstance(value, dict):
+        for key, inner in value.items():
+            yield from _paths(inner, f"{path}.{key}")
+    elif isinstance(value, list):
+        for inner in value:
+            yield from _paths(inner, f"{path}[]")
+
+
+def answers() -> Iterator[Member]:
+    """The names of the queries, and the keys in real answers, of which many have no declaration."""
+    for question, answer in sample_answers().items():
+        types: dict[str, set[str]] = {}
+        for path, name in _paths(answer, "$"):
+            types.setdefault(path, {OPTIONAL}).add(name)
+        yield from ((question, path, sorted(names)) for path, names in types.items())
+
+
+def library_names() -> Iterator[Member]:
+    """What a pickle or a task's command line names, and the library of another release then has to find."""
+    public = [getattr(mesos_actor, name) for name in mesos_actor.__all__]
+    classes = filter(inspect.isclass, (*vars(errors).values(), *vars(results).values()))
+    raised = [cls for cls in classes if issubclass(cls, BaseException)]
+    for value in (*public, *raised, *PICKLED):
+        if (inspect.isclass(value) or inspect.isfunction(value)) and value.__module__.startswith("mesos_actor"):
+            yield value.__module__, value.__qualname__, [OPTIONAL]
+    for value in PICKLED:
+        yield from parameters(f"{value.__qualname__}()", value)
+
+    for module in pkgutil.iter_modules(mesos_actor.__path__):
+        if not (module.ispkg or module.name.startswith("_")):
+            yield "modules", module.name, [OPTIONAL]
+    yield from (("python -m mesos_actor.slurm", word, [OPTIONAL]) for word in INTERNAL)
 
 
 # -- what people write ------------------------------------------------------------------------------------------------
@@ -225,30 +386,37 @@ def commands() -> Iterator[Member]:
     yield from (("exit status", status.name, [str(status.value), OPTIONAL]) for status in Exit)
 
 
-IS_PUBLISHED = False
-"""Whether any release has been published. Until then nobody depends on the wire, the Python names or the commands."""
-ONCE_PUBLISHED = {"wire": on_the_wire, "python": python_names, "commands": commands}
-INTERFACES = {"records": on_disk, "keys": keys, "tasks": inside_tasks}
-if IS_PUBLISHED:
-    INTERFACES |= ONCE_PUBLISHED
+INTERFACES = {
+    "records": on_disk,
+    "keys": keys,
+    "tasks": inside_tasks,
+    "wire": on_the_wire,
+    "rows": declared_rows,
+    "answers": answers,
+    "library": library_names,
+    "python": python_names,
+    "commands": commands,
+}
 
 
 def interface(members: Iterator[Member]) -> Interface:
     return {(owner, member): set(traits) for owner, member, traits in members}
 
 
-def thaw(name: str) -> Interface:
-    owners = json.loads((FROZEN / f"{name}.json").read_text())
+def thaw(samples: Path, name: str) -> Interface:
+    owners = json.loads((samples / f"{name}.json").read_text())
     return {(owner, member): set(traits) for owner, members in owners.items() for member, traits in members.items()}
 
 
-def freeze() -> None:
+def freeze(samples: Path) -> None:
+    samples.mkdir(exist_ok=True)
+    (samples / "retired.json").write_text(json.dumps(RETIRED) + "\n")
     for name, members in INTERFACES.items():
         owners: dict[str, dict[str, list[str]]] = {}
         for owner, member, traits in members():
             owners.setdefault(owner, {})[member] = traits
         lines = (f"{json.dumps(owner)}: {json.dumps(owners[owner])}" for owner in sorted(owners))
-        (FROZEN / f"{name}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
+        (samples / f"{name}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
     with tempfile.TemporaryDirectory() as temporary:
         for specimen in SPECIMENS:
             (directory := Path(temporary, specimen.name)).mkdir()
@@ -256,9 +424,11 @@ def freeze() -> None:
             if specimen.name == "master's registry":
                 records: Any = specimen.read(shutil.copytree(directory, Path(temporary, "read")))
                 shutil.rmtree(Path(temporary, "read"))
-                (FROZEN / "backup.json").write_bytes(encode_backup(records, 120, 1, 0))
-        shutil.make_archive(str(FROZEN / "disk"), "gztar", temporary, owner="root", group="root")
+                (samples / "backup.json").write_bytes(encode_backup(records, 120, 1, 0))
+        shutil.make_archive(str(samples / "disk"), "gztar", temporary, owner="root", group="root")
 
 
 if __name__ == "__main__":
-    freeze()
+    if mesos_actor.__version__.removesuffix(".dev0") != f"{releases.THIS}.0":
+        raise SystemExit(f"{mesos_actor.__version__} is a patch release, which keeps the samples of {releases.THIS}.0")
+    freeze(FROZEN / str(releases.THIS))

@@ -1,15 +1,17 @@
-"""The checkout keeps the promises of docs/reference/compatibility.md to the last release, whose samples are frozen."""
+"""The checkout keeps the promises of docs/reference/compatibility.md to the releases whose samples are frozen."""
 
 from __future__ import annotations
 
+import json
 import subprocess
 import tomllib
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 import pytest
 
+from mesos_actor import __version__
 from mesos_actor.apps.daemon.config import load_config
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import batch_spec
@@ -17,11 +19,20 @@ from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import Node, OperationId, Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.registry import WeightRecord
+from mesos_actor.protocol.releases import ADDITIONS, FIRST_ROLLING, THIS
 from mesos_actor.raft.backup import decode_backup
 from mesos_actor.transport.codec import Batch, Envelope, read_frame
 from tests.damage.specimens import SPECIMENS, Specimen
 from tests.job_files import as_read
-from tests.release.promises import FROZEN, INTERFACES, ONCE_PUBLISHED, broken, encoded, interface, parameters, thaw
+from tests.release.additions import GUARDED, new_values, unhandled_additions
+from tests.release.promises import FROZEN, INTERFACES, STORED, broken, encoded, interface, parameters, thaw
+
+OWN = FROZEN / str(THIS)
+"""Exists from the day on which this release is frozen."""
+PREVIOUS = FROZEN / str(THIS.previous)
+ROLLING = sorted(path for path in FROZEN.iterdir() if path.is_dir())
+SAMPLES = [FROZEN, *ROLLING]
+SINCE_0_5 = ("records", "keys", "tasks")
 
 FRAME = bytes.fromhex(
     "9601b37463703a2f2f31302e302e302e393a353035300703a0dd0000000194a66d6173746572a6636c69656e74a5636175736584a174ad53"
@@ -32,30 +43,59 @@ FRAME = bytes.fromhex(
 @pytest.mark.slow
 @pytest.mark.parametrize("name", INTERFACES)
 def test_nothing_is_removed_or_changed_and_what_is_new_is_optional(name: str) -> None:
-    frozen = thaw(name)
+    now = interface(INTERFACES[name]())
+    may_retire = THIS > FIRST_ROLLING and name != "keys"
+    retired = json.loads((PREVIOUS / "retired.json").read_text()) if may_retire else []
 
-    assert len(frozen) > 200
-    assert broken(frozen, interface(INTERFACES[name]())) == []
+    assert ROLLING
+    for samples in SAMPLES if name in SINCE_0_5 else ROLLING:
+        frozen = thaw(samples, name)
+        assert len(frozen) > (50 if name == "library" else 200)
+        assert broken(frozen, now, retired) == [], f"against {samples}; see 'Changing a format' in CONTRIBUTING.md"
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ONCE_PUBLISHED)
-def test_what_the_first_published_release_will_promise_can_be_frozen(name: str) -> None:
-    assert len(interface(ONCE_PUBLISHED[name]())) > 200
+def test_all_that_the_previous_release_cannot_read_is_held_back() -> None:
+    if THIS == FIRST_ROLLING:
+        assert not ADDITIONS and not GUARDED, "no earlier release works beside this one"
+        return
+
+    values = set()
+    for name in ("records", "wire"):
+        values |= new_values(thaw(PREVIOUS, name), interface(INTERFACES[name]()), ADDITIONS)
+
+    assert unhandled_additions(thaw(PREVIOUS, "records"), STORED, ADDITIONS) == []
+    assert values == GUARDED.keys(), "the previous release cannot decode a new value; see GUARDED"
 
 
 @pytest.mark.slow
+def test_a_patch_release_adds_nothing_that_another_could_not_read() -> None:
+    if not OWN.exists():
+        assert __version__ == f"{THIS}.0.dev0", "freeze the release: python -m tests.release.promises"
+        return
+
+    advice = f"wait for the next release, or if {THIS}.0 is not out yet, run: python -m tests.release.promises"
+    for name in ("records", "keys"):
+        frozen = thaw(OWN, name)
+        now = interface(INTERFACES[name]())
+        assert [key for key in now if now[key] != frozen.get(key)] == [], advice
+    assert new_values(thaw(OWN, "wire"), interface(INTERFACES["wire"]()), ()) == set(), advice
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("samples", SAMPLES, ids=lambda path: path.name)
 @pytest.mark.parametrize("specimen", SPECIMENS, ids=lambda one: one.name.replace(" ", "-"))
-def test_the_files_of_masters_and_agents_are_read(specimen: Specimen, tmp_path: Path) -> None:
-    subprocess.run(["tar", "-xzf", FROZEN / "disk.tar.gz", "-C", tmp_path, f"./{specimen.name}"], check=True)
+def test_the_files_of_masters_and_agents_are_read(specimen: Specimen, samples: Path, tmp_path: Path) -> None:
+    subprocess.run(["tar", "-xzf", samples / "disk.tar.gz", "-C", tmp_path, f"./{specimen.name}"], check=True)
     (today := tmp_path / "today").mkdir()
     specimen.make(today)
 
     assert specimen.read(tmp_path / specimen.name) == specimen.read(today)
 
 
-def test_a_backup_is_read() -> None:
-    backup = decode_backup((FROZEN / "backup.json").read_bytes())
+@pytest.mark.parametrize("samples", SAMPLES, ids=lambda path: path.name)
+def test_a_backup_is_read(samples: Path) -> None:
+    backup = decode_backup((samples / "backup.json").read_bytes())
 
     assert sum(isinstance(record, WeightRecord) for record in backup.records) >= 49
 
@@ -81,8 +121,12 @@ def test_job_files_and_settings_are_accepted() -> None:
     assert any("max_registry_version" in text for text in settings.retirement_warnings())
 
 
+def _class(*fields: Any, name: str = "Sample", **options: Any) -> Any:
+    return msgspec.defstruct(name, fields, module="mesos_actor.protocol", **options)
+
+
 def _struct(*fields: Any, **options: Any) -> Any:
-    return interface(encoded(msgspec.defstruct("Sample", fields, module="mesos_actor.protocol", **options)))
+    return interface(encoded(_class(*fields, **options)))
 
 
 @pytest.mark.parametrize(
@@ -115,3 +159,51 @@ def test_the_order_counts_in_arrays_and_among_positional_parameters() -> None:
     assert broken(called(lambda a, b: 0), called(lambda b, a: 0))
     assert broken(called(lambda a, b=0: 0), called(lambda a, b: 0))
     assert not broken(called(lambda a, *, b, c: 0), called(lambda a, d=0, *, c, b=0: 0))
+
+
+def test_a_retired_field_may_go_unless_the_previous_release_requires_it() -> None:
+    required, optional = ("a", int), ("b", int, 0)
+    frozen = _struct(required, optional)
+
+    assert not broken(frozen, _struct(required), ["protocol.Sample b"])
+    assert broken(frozen, _struct(optional), ["protocol.Sample a"])
+    assert not broken(frozen, {}, ["protocol.Sample"])
+    assert broken(frozen, _struct(optional), ["protocol.Sample"])
+
+
+@pytest.mark.parametrize(
+    ("stored", "additions", "fault"),
+    [
+        (_class(("b", int, 0)), ["Sample.b"], ""),
+        (_class(("b", int, 0)), [], "Sample.b is missing"),
+        (_class(bases=(_class(("b", int, 0), name="Base"),)), ["Base.b"], ""),
+        (_class(name="Other"), ["Other"], ""),
+        (_class(name="Other"), [], "Other is missing"),
+        (_class(), ["Sample"], "Sample is not both new and stored"),
+        (_class(("b", int, 0), forbid_unknown_fields=True), ["Sample.b"], "Sample.b needs the default"),
+        (_class(("b", int, 0), forbid_unknown_fields=True, omit_defaults=True), ["Sample.b"], ""),
+        (_class(("b", int | msgspec.UnsetType, msgspec.UNSET), forbid_unknown_fields=True), ["Sample.b"], ""),
+    ],
+)
+def test_additions_name_exactly_what_is_newly_stored(stored: type, additions: list[str], fault: str) -> None:
+    found = unhandled_additions(_struct(), [stored], additions)
+
+    assert [line[: len(fault)] for line in found] == [fault] * bool(fault)
+
+
+def test_a_stored_named_tuple_cannot_grow() -> None:
+    class Sample(NamedTuple):
+        b: int = 0
+
+    Sample.__module__ = "mesos_actor.protocol"
+
+    assert "longer tuple" in unhandled_additions(_struct(), [Sample], ["Sample.b"])[0]
+
+
+def test_a_new_value_of_an_old_field_is_noticed() -> None:
+    frozen = _struct(("a", Literal["x"]))
+    with_class = _struct(("a", Literal["x"] | _class(name="Other")))
+
+    assert new_values(frozen, _struct(("a", Literal["x", "y"])), ()) == {"protocol.Sample a 'y'"}
+    assert new_values(frozen, with_class, ()) == {"protocol.Sample a Other"}
+    assert new_values(frozen, with_class, ["Other"]) == set()

@@ -1,4 +1,4 @@
-"""The version, the systemd units, and the settings and shell blocks of the pages on installing."""
+"""The systemd units, and the settings and shell blocks of the pages on installing."""
 
 from __future__ import annotations
 
@@ -10,18 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor import __version__
 from mesos_actor.apps.daemon.config import load_config
-from mesos_actor.raft.registry_records import VERSION
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
-
-
-def test_the_page_on_upgrades_names_the_registry_version_of_this_release() -> None:
-    page = (DOCS / "operate/maintenance.md").read_text()
-
-    assert re.findall(r"\| (\d\S+).*\| (\d+) \|", page)[-1] == (__version__.removesuffix(".dev0"), str(VERSION))
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")

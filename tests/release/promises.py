@@ -334,7 +334,8 @@ def keys() -> Iterator[Member]:
         for key, value in schema["properties"].items():
             yield table, key, _forms(value) + [OPTIONAL] * (key not in schema.get("required", ()))
     yield from (("settings", name, [OPTIONAL]) for name in config._READERS)
-    yield from ((f"settings.{table}", name, [OPTIONAL]) for table in config._TABLES for name in config._TABLES[table])
+    for table in config._TABLES:
+        yield from ((f"settings.{table}", name, [OPTIONAL]) for name in config._accepted_fields(table))
 
 
 def parameters(owner: str, function: Callable[..., object]) -> Iterator[Member]:

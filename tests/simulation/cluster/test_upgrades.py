@@ -102,10 +102,12 @@ def live_through_an_upgrade(patch: pytest.MonkeyPatch, seed: int) -> None:
     for master in sim.masters:
         master.crash()
         master.start()
-    assert outcome(sim, submit(sim, "batch", batch())).startswith("finished"), "the job fails"
-    assert scene.hosts_of_launches == {"agent1"}, "the key is ignored"
-
+    end = outcome(sim, submit(sim, "batch", batch()))
     sim.run(60)
+
+    sim.check()
+    assert end.startswith("finished")
+    assert scene.hosts_of_launches == {"agent1"}, "the key is ignored"
     assert {agent.actor.registration.cluster_release for agent in sim.agents} == {NEW}
 
 
@@ -120,7 +122,7 @@ def test_a_new_key_waits_for_the_finish_and_then_avoids_old_hosts(monkeypatch: p
     ("owner", "name", "bug", "harm"),
     [
         (ClusterState, "addition_error", lambda *_: "", "it is stored too early"),
-        (task_shape, "release_constraints", lambda _spec: (), "the job fails"),
+        (task_shape, "release_constraints", lambda _spec: (), "outcomes-are-true"),
         (AgentInfo, "release", NEW, "the key is ignored"),
     ],
 )

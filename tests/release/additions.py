@@ -26,7 +26,7 @@ def new_values(frozen: Interface, now: Interface, additions: Collection[str]) ->
     return lines
 
 
-def unhandled_additions(frozen: Interface, stored: Iterable[type], additions: Collection[str]) -> list[str]:
+def unhandled_additions(frozen: Interface, stored: Iterable[Any], additions: Collection[str]) -> list[str]:
     """A line for each new class or field in `stored` that is not held back, and for each needless addition."""
     faults = []
     needed = set()

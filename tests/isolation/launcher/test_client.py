@@ -152,6 +152,39 @@ def test_a_launcher_gets_no_field_that_it_does_not_know(tmp_path: Path) -> None:
     assert [message["id"] for message in said(client)] == ["ordinary"]
 
 
+@pytest.mark.parametrize("is_old", [True, False])
+def test_only_an_old_launcher_is_replaced_and_only_when_it_is_idle(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_old: bool
+) -> None:
+    client, outlet, launcher = connected(tmp_path, [])
+    monkeypatch.setattr(client, "_connect", connect := Mock())
+    client._on_message({"k": "welcome", "pid": 77, "fields": sorted(FIELDS - {"chdir"} if is_old else FIELDS)})
+
+    def is_told_to_exit() -> bool:
+        client._unanswered = 0
+        outlet.go_on()
+        return pack({"k": "shutdown"}) in launcher.recv(10_000)
+
+    client.launch("a", TRUE)
+    assert not is_told_to_exit()
+    for kind in ("started", "exited"):  # the launcher keeps an exit status until the agent has stored it
+        client._on_message({"k": kind, "id": "a"})
+        assert not is_told_to_exit()
+    client.forget(["a"])
+    assert is_told_to_exit() == is_old
+
+    if is_old:
+        client.launch("meanwhile", TRUE)
+        outlet.go_on()
+        connect.assert_called_once()
+        client._on_message({"k": "welcome", "pid": 78, "fields": sorted(FIELDS)})
+        client._on_all_listed()
+        assert [message["id"] for message in said(client)] == ["meanwhile"]
+        assert [(m.kind, m.text) for m in outlet.sent if isinstance(m, ReportCondition)] == [("old-launcher", "")]
+    client.close()
+    launcher.close()
+
+
 def test_a_launcher_that_names_no_fields_gets_no_launch(client: LauncherClient) -> None:
     client._loop = Mock()
     client._on_message({"k": "welcome", "version": 1, "pid": 77, "damage": ""})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import os
 import random
 import re
 import shutil
@@ -19,6 +20,12 @@ PROGRAMS = ("sh", "cat", "mkfifo", "sha256sum")
 WEIGHTS = random.Random(0).randbytes(2**20)
 
 
+def find_libraries(*programs: Path) -> dict[str, Path]:
+    """Return the shared libraries that the programs need, by their names in a layer."""
+    paths = re.findall(r"(/\S+) \(0x", output_of("ldd", *programs))
+    return {os.path.normpath(path).removeprefix("/"): Path(path) for path in paths}
+
+
 def pack_programs() -> bytes:
     """Return a layer with this machine's `PROGRAMS` and their libraries."""
     files: dict[str, Path] = {}
@@ -26,8 +33,7 @@ def pack_programs() -> bytes:
         program = shutil.which(name)
         assert program is not None, f"{name} is not installed"
         files[f"bin/{name}"] = Path(program)
-        for library in re.findall(r"/\S+", output_of("ldd", program)):
-            files[library.removeprefix("/")] = Path(library)
+        files |= find_libraries(Path(program))
     return archive(*(member(name, path.read_bytes(), mode=0o755) for name, path in files.items()))
 
 
@@ -38,13 +44,13 @@ class CachedImage:
         """With the digest, as a job has it that was submitted while the registry answered."""
 
     @contextlib.contextmanager
-    def serve(self) -> Generator[None]:
+    def serve(self, *more_layers: bytes) -> Generator[None]:
         """Serve the image from a registry, which is gone for good afterwards."""
         # The upper layer replaces a file of the lower one, so the layers must also keep their order.
         layers = [pack_programs(), archive(member("weights", b"untrained")), archive(member("weights", WEIGHTS))]
         registry = Registry()
         try:
-            manifest, registry.blobs = blobs_of(layers, Env=["PATH=/bin"])
+            manifest, registry.blobs = blobs_of([*layers, *more_layers], packed=not more_layers, Env=["PATH=/bin"])
             registry.tags = {"v1": manifest}
             self.name = f"{registry.host}/team/app:v1"
             self.pinned_name = f"{self.name}@{sha(manifest)}"

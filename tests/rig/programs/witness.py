@@ -28,7 +28,8 @@ def measure_age_s() -> float:
 def main() -> int:
     signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
     names = ("MESOS_FRAMEWORK_ID", "MESOS_TASK_ID", "MESOS_ACTOR_INDEX")
-    append("start", os.uname().nodename, *(os.environ[name] for name in names), ago_s=measure_age_s())
+    host = os.environ.get("RIG_HOST", os.uname().nodename)  # for agents that share a machine's name
+    append("start", host, *(os.environ[name] for name in names), ago_s=measure_age_s())
     child = os.posix_spawnp(sys.argv[2], sys.argv[2:], os.environ, setsigmask=())
 
     def pass_on(number: int, _frame: object) -> None:

@@ -1,0 +1,260 @@
+"""An upgrade from the checkout to a made-up next release, one host at a time, under a member's work.
+
+    python -m tests.release.rolling [--cgroups]
+
+Three masters and three agents go there, back, and there again, and the leader is killed once. The upgrade is then
+finished while one host still lags. Needs root and etcd.
+
+With --cgroups the tasks are confined containers in the slow machine of scripts/vm: one master and one agent, one way.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Generator, Sequence
+from pathlib import Path
+import time
+
+from mesos_actor.protocol.releases import THIS
+from mesos_actor.runtime.local_processes import ClusterProcesses, free_ports
+from mesos_actor.simulation.judge.record import NEVER, Record, Trouble, TroubleKind
+from tests.cluster.real_cluster import until
+from tests.release.building import ROOT
+from tests.release.rolling.next_release import NEXT, install_releases
+from tests.release.rolling.work import Work, pack_python
+from tests.release.upgrade.host import PATIENCE_S, SMALL, Host
+from tests.release.upgrade.image import CachedImage
+from tests.rig.premises import HOST_CPUS, describe_machine
+
+CANNOT_RUN_HERE = 3
+WITH_NEW_KEY = ("--key", "niceness=7", *SMALL, "--", "nice")
+SERVICE = {"name": "newer", "cpus": 0.1, "mem": 64, "command": ["sleep", "infinity"]}
+
+
+class Site(ClusterProcesses):
+    """The hosts and their operator, who works on the first master's host. `member` is the home of Ann's laptops."""
+
+    def __init__(self, directory: Path, member: ClusterProcesses, releases: Path, *, has_cgroups: bool) -> None:
+        super().__init__(directory)
+        self.has_cgroups = has_cgroups
+        self.ports = free_ports(1 if has_cgroups else 3)
+        self.masters = [Host(self, releases, f"m{index + 1}", "old") for index in range(len(self.ports))]
+        self.agents = [Host(self, releases, f"a{index + 1}", "old") for index in range(len(self.ports))]
+        self.by_address = {f"127.0.0.1:{port}": host for port, host in zip(self.ports, self.masters, strict=True)}
+        self.operator = self.masters[0]
+        self.old = Host(member, releases, "old", "old")
+        self.new = Host(member, releases, "new", "new")
+        self.record = Record(end_s=NEVER, epoch_s=time.time(), has_other_frameworks=True, has_teams=True)
+        (directory / "shared").mkdir()
+        self.work = Work(self.old, directory / "shared", self.record)
+
+    def environment(self) -> dict[str, str]:
+        env = super().environment() | {"MESOS_ACTOR_MASTERS": ",".join(self.by_address), "PYTHONPATH": ""}
+        return env | {"MESOS_ACTOR_MASTER_MAX_MISSED_PINGS": "100"} if self.has_cgroups else env
+
+    def say(self, text: str) -> None:
+        print(f"{self.work.now_s():5.0f} s  {text}", flush=True)
+
+    def form(self) -> None:
+        self.operator.execute(*self.operator.program, "init")
+        for port, master in zip(self.ports, self.masters, strict=True):
+            master.start(f'as = "master"\nport = {port}', "--initialize")
+        for index, agent in enumerate(self.agents):
+            ports = f"[31{index}00-31{index}99]"  # the hosts share one network
+            settings = (
+                f'as = "agent"\nhostname = "{agent.name}"',
+                f'resources = "cpus:{HOST_CPUS};mem:16GiB;disk:16GiB;ports:{ports}"',
+                'isolation = "cgroups"\nconfine_all = true' if self.has_cgroups else 'isolation = "process"',
+                f'[agent.env]\nRIG_HOST = "{agent.name}"',
+            )
+            agent.start("\n".join(settings))
+            self.record.hosts.append(describe_machine(agent.name, 0))
+        for host in (*self.masters, *self.agents):
+            assert host.daemon is not None
+            host.daemon.wait_ready(PATIENCE_S)
+
+        self.operator.ok("access", "set", "@lab", "--members", "ann", "--roles", "lab", "--users", ":agent")
+        self.old.ok(*shlex.split(self.operator.ok("invite", "user", "ann"))[1:])
+        self.say(f"the cluster is up in {self.directory}")
+
+    def _is_complete(self) -> bool:
+        """Whether `hosts` and `masters` show every daemon at work, with the version that its host has."""
+        shown = {row["hostname"]: row["version"] for row in self.operator.rows("hosts") if row["state"] == "active"}
+        for row in self.operator.rows("masters"):
+            if row["state"] in ("leader", "follower"):
+                shown[self.by_address[row["master"]].name] = row["version"]
+        return shown == {host.name: host.version for host in (*self.masters, *self.agents)}
+
+    @contextlib.contextmanager
+    def restarting(self, host: Host) -> Generator[None]:
+        """Wait after the block until the host is back, and tell the judge for how long it was away."""
+        start_s = self.work.now_s()
+        yield
+        until(self._is_complete, f"{host.name} is back", PATIENCE_S)
+        kind, name = (TroubleKind.AWAY, host.name) if host in self.agents else (TroubleKind.LEADER, "")
+        self.record.troubles.append(Trouble(kind, name, start_s, self.work.now_s()))
+
+    def move(self, hosts: Sequence[Host], release: str) -> None:
+        for host in hosts:
+            with self.restarting(host):
+                host.install(release)
+            self.check_status()
+            if host in self.agents:
+                self.work.visit(host)
+            self.work.check_alive()
+            self.say(f"{host.name} runs {host.version}")
+
+    def check_status(self) -> None:
+        """`status` names exactly the daemons that lag."""
+        daemons = self.by_address | {agent.name: agent for agent in self.agents}
+        lagging = {name for name, host in daemons.items() if host.version == self.old.version}
+        problems = json.loads(self.operator.attempt(*self.operator.command("status", "--json")).stdout)["problems"]
+        text = " ".join(problem["text"] for problem in problems if problem["kind"] == "release-lags")
+        named = {name for name in daemons if name in text}
+        assert named == (set() if lagging == daemons.keys() else lagging), problems
+
+    def kill_leader(self) -> None:
+        (leader,) = (self.by_address[row["master"]] for row in self.operator.rows("masters") if row["leads"])
+        assert leader.daemon is not None
+        with self.restarting(leader):
+            leader.daemon.kill()
+            leader.daemon.start()
+            leader.daemon.wait_ready(PATIENCE_S)
+        self.say(f"the leader {leader.name} was killed")
+
+    def check_new_client_refused(self) -> None:
+        error = self.new.fails("jobs")
+        assert f"install mesos-actor {THIS} for the client" in error, error
+
+    def use_new_client(self) -> None:
+        """Before the finish, the newer client may do all that the way back allows, and nothing else."""
+        self.work.apply(dict(SERVICE), self.new)
+        attempts = [("submit", *WITH_NEW_KEY), ("run", *WITH_NEW_KEY)]
+        for name in ("newer", "another"):  # a change of a service, and a new service
+            path = self.new.site.directory / f"{name}.json"
+            path.write_text(json.dumps(SERVICE | {"name": name, "role": "lab", "niceness": 7}))
+            attempts.append(("apply", str(path)))
+        for arguments in attempts:
+            error = self.new.fails(*arguments)
+            assert f"niceness: is new in mesos-actor {NEXT}" in error and "finish-upgrade" in error, error
+        self.say("the new key is refused")
+
+    def go_there_and_back(self) -> None:
+        self.move(self.masters[:2], "new")
+        self.kill_leader()
+        error = self.operator.fails("finish-upgrade")
+        assert f"runs mesos-actor {THIS}" in error, error
+        self.move([*self.masters[2:], *self.agents], "new")
+        self.use_new_client()
+        self.move([*self.agents, *self.masters[::-1]], "old")
+        assert [row["state"] for row in self.old.rows("tasks", "newer")] == ["RUNNING"]
+        assert "infinity" in self.old.ok("show", "--definition", "newer")
+
+    def check_new_key_waits(self) -> None:
+        reason = self.new.ok("why", "niceness")
+        assert f"mesos-actor>={NEXT}" in reason, reason
+        self.say(reason)
+
+    def finish(self) -> str:
+        """Finish the upgrade before the last host has it, and end the work. Returns the work's summary."""
+        self.operator.ok("finish-upgrade")
+        self.new.ok("submit", "--name", "niceness", *WITH_NEW_KEY)
+        self.check_new_key_waits()
+        self.move(self.agents[-1:], "new")
+        self.check_new_key_waits()  # every launcher still runs a member of the store
+
+        summary = self.work.end()
+        self.old.ok("wait", "niceness")
+        assert int(self.old.ok("logs", "--stdout", "niceness")) == min(19, os.nice(0) + 7)
+        until(
+            lambda: {row["release"] for row in self.old.rows("hosts")} == {str(NEXT)},
+            "all launchers are replaced",
+            PATIENCE_S,
+        )
+        return summary
+
+    def check_no_way_back(self, host: Host) -> None:
+        def read_files() -> dict[Path, int]:
+            paths = (self.directory / host.name).rglob("*")
+            return {path: path.lstat().st_ctime_ns for path in paths}
+
+        host.stop()
+        until(lambda: not self.launcher_pid(host.name), "the idle launcher exits", PATIENCE_S)
+        before = read_files()
+        ended = host.attempt(*self.old.program, "start", "--config", str(host.config))
+        assert ended.returncode and f"install mesos-actor {NEXT}" in ended.stderr, ended
+        assert read_files() == before
+
+    def play(self) -> None:
+        image = CachedImage()
+        self.form()
+        # The emulated machine would take too long to unpack a Python, so there only commands run in the image.
+        older = self.old.installation.resolve()
+        with image.serve() if self.has_cgroups else image.serve(pack_python(older)):
+            options = {"python": f"{older}/bin/python"} if self.has_cgroups else {"container": {"image": image.name}}
+            self.work.start([agent.name for agent in self.agents], image.name, options)
+            self.check_new_client_refused()
+            self.say("the work runs")
+            if not self.has_cgroups:
+                self.go_there_and_back()
+            self.move([*self.masters, *self.agents[:-1]], "new")
+            summary = self.finish()
+
+        verdict = self.work.judge(self.operator)
+        self.check_no_way_back(self.agents[0])
+        self.check_no_way_back(self.masters[0])
+        logs = {log.stem: log.read_text() for log in self.directory.glob("*.log")}
+        assert [name for name, text in logs.items() if "Traceback" in text] == []
+        assert all("greeted" in logs[agent.name] for agent in self.agents)
+        print(f"From {THIS} to {NEXT} without a restart: {summary}; {verdict}")
+
+
+def rehearse(releases: Path, *, has_cgroups: bool) -> None:
+    """Raises AssertionError, and then leaves the directories."""
+    # A team's tasks have a /var/tmp of their own. So they see the hosts' installations, and not the laptops'.
+    member = ClusterProcesses(Path(tempfile.mkdtemp(prefix="rolling-", dir="/var/tmp")))
+    site = Site(Path(tempfile.mkdtemp(prefix="rolling-", dir="/var/cache")), member, releases, has_cgroups=has_cgroups)
+    try:
+        site.play()
+    except BaseException:
+        for log in (*site.directory.glob("*.log"), *member.directory.glob("*.err")):
+            print(f"--- {log}\n{log.read_text()[-2_000:]}")
+        raise
+    finally:
+        site.work.stop_file.touch()
+        member.end()
+        site.end()
+    if not has_cgroups:  # the machine's files go with it
+        shutil.rmtree(site.directory)
+        shutil.rmtree(member.directory)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--cgroups", action="store_true", help="with real containers, in a virtual machine")
+    parser.add_argument("--releases", type=Path, default=None, metavar="DIR", help="has `old` and `new` already")
+    options = parser.parse_args()
+    if not shutil.which("etcd") or (os.geteuid() and not options.cgroups):
+        parser.exit(CANNOT_RUN_HERE, "needs root, and etcd: apt-get install etcd-server\n")
+
+    releases = (options.releases or ROOT / "build" / f"rolling-{'cgroups' if options.cgroups else 'plain'}").absolute()
+    if not options.releases:
+        shutil.rmtree(releases, ignore_errors=True)
+        install_releases(releases)
+    if options.cgroups and not os.environ.get("MESOS_ACTOR_IN_VM"):
+        inside = ["python", "-m", "tests.release.rolling", "--cgroups", "--releases", str(releases)]
+        return subprocess.call([ROOT / "scripts/vm", "--timeout", "7200", "--memory", "4096", "--", *inside])
+    rehearse(releases, has_cgroups=options.cgroups)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

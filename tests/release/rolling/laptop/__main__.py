@@ -1,0 +1,114 @@
+"""`python -m laptop PATIENCE_S OPTIONS HOST...` is a member's program, which runs until the file `stop` appears.
+
+Its calls, its actor and its framework work all the time. When a file `HOST.visit` appears, the program starts new workers
+on that host, expects them to have the version in that file, and deletes the file. OPTIONS is the JSON of an
+executor's options with which its workers keep the program's own release, such as an image.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import sys
+import time
+import zlib
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import mesos_actor
+from mesos_actor import Cluster, ClusterExecutor, Framework, Offer, Resources, Status, TaskState, command_task
+
+from .own_code import Counter, examine, name_container
+
+LARGE = random.Random(0).randbytes(5 << 20)
+STOP = Path("stop")
+
+
+class Chain(Framework):
+    """Runs one task after another."""
+
+    failover_timeout_s = 3_600
+
+    def __init__(self) -> None:
+        self.finished = 0
+        self.launches = 0
+        self.current = ""
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        for offer in offers:
+            share = offer.resources.take(Resources.of(cpus=0.1, mem=32))
+            if share is None or self.current:
+                self.decline(offer)
+            else:
+                self.launches += 1
+                self.current = f"link-{self.launches}"
+                self.accept(offer, [command_task(self.current, "sleep 3", share)])
+
+    def on_update(self, status: Status) -> None:
+        if status.task_id != self.current or not mesos_actor.is_terminal(status.state):
+            return
+        # A launch that meets the restart of a daemon is dropped before it has run.
+        assert status.state in (TaskState.FINISHED, TaskState.DROPPED), status
+        self.finished += status.state is TaskState.FINISHED
+        self.current = ""
+        if STOP.exists():
+            self.stop()
+
+
+def open_executor(host: str, **options: Any) -> ClusterExecutor:
+    return ClusterExecutor(1, cpus=0.1, mem=200, retries=0, constraints=[f"hostname=={host}"], **options)
+
+
+def call_all_the_time(cluster: Cluster, host: str) -> int:
+    counter = cluster.spawn(Counter).options(retry=True)
+    count = 0
+    with open_executor(host) as executor:
+        container = executor.submit(name_container).result()
+        while not STOP.exists():
+            count += 1
+            answer = counter.ask(Counter.add)
+            while not answer.done():  # an idle worker would be given back
+                executor.submit(time.sleep, 0.5).result()
+            assert answer.result() == count
+            assert executor.submit(name_container).result() == container
+    return count
+
+
+def serve_visits(cluster: Cluster, host: str, options: dict[str, Any]) -> int:
+    request = Path(f"{host}.visit")
+    count = 0
+    while True:
+        # These are opened before the host changes its release, and have no worker until their first call.
+        with open_executor(host) as plain, open_executor(host, **options) as older:
+            while not request.exists():
+                if STOP.exists():
+                    return count
+                time.sleep(0.2)
+            for executor, version in ((plain, request.read_text()), (older, mesos_actor.__version__)):
+                found, *results = executor.submit(examine, LARGE).result()
+                assert found == version, f"a worker on {host} has {found}, and not {version}"
+                assert results == [zlib.crc32(LARGE), LARGE[::-1]]
+
+        actor = cluster.spawn(Counter, constraints=[f"hostname=={host}"])
+        assert actor.ask(Counter.version).result() == request.read_text()
+        count += 1
+        request.unlink()
+
+
+def main(patience_s: str, options: str, *hosts: str) -> None:
+    with Cluster(timeout_s=float(patience_s)) as cluster, ThreadPoolExecutor(len(hosts) + 2) as threads:
+        chain = threads.submit(mesos_actor.run, Chain())
+        calls = threads.submit(call_all_the_time, cluster, hosts[0])
+        visits = [threads.submit(serve_visits, cluster, host, json.loads(options)) for host in hosts]
+        for future in (chain, calls, *visits):
+            future.add_done_callback(lambda _: STOP.touch())  # so a failure ends the program
+
+    visited = sum(visit.result() for visit in visits)
+    assert calls.result() and chain.result().finished
+    print(f"{calls.result()} calls, {chain.result().finished} tasks of a framework, {visited} rounds of new workers")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

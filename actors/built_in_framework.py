@@ -28,6 +28,8 @@ class BuiltInFramework(Framework):
     left_for_s: float | None = None
     extra_post_capacity: int = 0
     """How many more values than usual may wait after `post`, for a class that has its own limit on them."""
+    addition: str = ""
+    """A key of its job that is new in this release. The leader then refuses it until the upgrade is finished."""
 
     @property
     def is_away(self) -> bool:

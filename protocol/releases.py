@@ -60,7 +60,9 @@ def find_addition(value: object) -> str:
     if not ADDITIONS:
         return ""
     if isinstance(value, msgspec.Struct):
-        return _own_addition(value) or find_addition(msgspec.structs.astuple(value))
+        # A struct that keeps tables as the user has written them also offers them as `parsed_tables`.
+        parts = (*msgspec.structs.astuple(value), *getattr(value, "parsed_tables", ()))
+        return _own_addition(value) or find_addition(parts)
     if isinstance(value, dict):
         return find_addition(list(value.values()))
     if isinstance(value, tuple | list):

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from ...protocol import releases
 from ...protocol.backoff import Repeats
 from ...protocol.ids import Address, ClusterId, FrameworkId, OperationId, Role, Term, node_of
 from ...protocol.message_sizes import encoded
@@ -184,6 +185,8 @@ class Subscription:
         subscribe = Subscribe(
             self.info, self.link.framework_id, suppressed, self.operation_id, self.incarnation, self.attempt
         )
+        if self.link.built_in is not None and self.link.built_in.addition:
+            subscribe = replace(subscribe, addition=self.link.built_in.addition, release=str(releases.THIS))
         ctx.send(self.search.current, subscribe)
         ctx.set_timer("subscribe", self.search.pause_us(ctx.rng))
 

@@ -45,6 +45,7 @@ from ...protocol.messages.jobs import (
 )
 from ...protocol.messages.quotas import Quota
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord, GoneAgentsRecord
+from ...protocol.messages.scheduler import Subscribe
 from ...protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
 from ...protocol.ownership import TRUSTED
 from ...protocol.priorities import EXCLUSIVE_LABEL, REVOCABLE_LABEL, min_tasks_of, nice_of, priority_of
@@ -365,7 +366,7 @@ class ClusterState:
         """Whether the additions of this release may be stored."""
         return releases.parse_release(self.finished_release) >= releases.THIS
 
-    def addition_error(self, message: SubmitJob | Instruct) -> str:
+    def addition_error(self, message: SubmitJob | Instruct | Subscribe) -> str:
         """Why the job in the message must not be stored before the upgrade is finished; empty if it may."""
         return (
             releases.addition_error(message.addition, releases.parse_release(message.release), self.finished_release)

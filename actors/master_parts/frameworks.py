@@ -140,6 +140,8 @@ class Frameworks(TermPart):
             self.replies.refuse(ctx, request.sender, message, reason, problem, fatal=True)
         elif message.framework_id:
             self._subscribe_again(ctx, request, message)
+        elif problem := self.cluster.addition_error(message):
+            self.replies.refuse(ctx, request.sender, message, "invalid", problem, fatal=True)
         elif problem := self.admission_error(subject, owner, message.info, message.operation_id):
             self.replies.refuse(ctx, request.sender, message, "unauthorized", problem, fatal=True)
         elif problem := self.room_error(subject, owner, message.operation_id):

@@ -57,6 +57,10 @@ class Subscribe(Message, frozen=True):
     """The pid of the native driver for which a gateway subscribes."""
     yields: bool = False
     """Refuse this subscription if the framework is connected, unless by the same `driver`. (Mesos: `force` false)"""
+    addition: Id[str] = ""
+    """As in SubmitJob."""
+    release: Id[str] = ""
+    """As in SubmitJob."""
 
 
 class Accept(Message, frozen=True):

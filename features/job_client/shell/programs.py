@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from ....actors.built_in_framework import BuiltInFramework
+from ....protocol import releases
 from ....protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.validation.workdirs import WorkdirName
@@ -58,6 +59,7 @@ class ProgramJob:
     def configure(self, scheduler: BuiltInFramework, name: str) -> None:
         """Give the job's keys to its scheduler. Raises ConfigError for an invalid name."""
         scheduler.name = name
+        scheduler.addition = releases.find_addition(self.spec)
         scheduler.roles = (self.spec.role,)
         scheduler.priority = self.spec.priority
         scheduler.preemptible = self.spec.preemptible

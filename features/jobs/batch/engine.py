@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from ....actors.built_in_framework import BuiltInFramework
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S
-from ....protocol import instructions
+from ....protocol import instructions, releases
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, Role, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
@@ -70,6 +70,7 @@ class Engine(BuiltInFramework):
 
     def __init__(self, spec: BatchSpec) -> None:
         self.spec = spec
+        self.addition = releases.find_addition(spec)
         self.name = spec.name
         self.roles = (spec.role,)
         self.priority = spec.priority

@@ -34,6 +34,8 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
     """The name of another feature's scheduler, in place of the built-in one for `kind`."""
     has_new_defaults: bool = False
     """Set by `message`. A stored submission without it is of 0.4.0, and `read_state` writes its defaults out."""
+    release: str = ""
+    """Set by `message`, if `spec` has a key that is new in that release."""
 
     def info(self, own: FrameworkInfo) -> FrameworkInfo:
         """Return the job's FrameworkInfo, given the scheduler's own."""
@@ -45,7 +47,9 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
     ) -> SubmitJob:
         """Return the request that creates the job, whose scheduler starts with the records `kept`. Raises InvalidInput
         if the job is too large."""
-        stored = msgspec.structs.replace(self, has_new_defaults=True)
+        addition = releases.find_addition(getattr(scheduler, "spec", None))
+        release = str(releases.THIS) if addition else ""
+        stored = msgspec.structs.replace(self, has_new_defaults=True, release=release)
         records = {USER_KEY + key: data for key, data in (kept or {}).items()}
         chunks = chunks_of({SUBMISSION: msgspec.json.encode(stored), **records})
         if len(chunks) > MAX_SUBMITTED_CHUNKS:
@@ -56,8 +60,6 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
 
         digest = hashlib.blake2b(b"".join(chunks), digest_size=16).hexdigest()
         info = self.info(scheduler.info())
-        addition = releases.find_addition(getattr(scheduler, "spec", None))
-        release = str(releases.THIS) if addition else ""
         return SubmitJob(OperationId(operation_id), self.kind, info, chunks, digest, numbers, addition, release)
 
 
@@ -77,6 +79,11 @@ def read_state(state: Mapping[str, bytes]) -> tuple[Submission, dict[str, bytes]
     except msgspec.DecodeError as error:
         raise InvalidInput(f"the job has no valid submission ({error}); submit the job again") from None
 
+    if releases.parse_release(submission.release) > releases.THIS:
+        raise InvalidInput(
+            f"the job has a key that mesos-actor {releases.THIS} does not know; "
+            f"install mesos-actor {releases.parse_release(submission.release)} for this client"
+        )
     if not submission.has_new_defaults and not submission.scheduler:
         from ..specs.former_defaults import with_former_defaults  # `submit` loads this module, and reads no state
 

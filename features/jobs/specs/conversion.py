@@ -48,11 +48,11 @@ def convert(data: Any, kind: type[T]) -> T:
 
 
 def _alternatives(kind: Any) -> tuple[Any, ...]:
-    """Return the members of a union but None; for any other type, itself."""
+    """Return the members of a union but None and UNSET; for any other type, itself."""
     members = (kind,)
     if get_origin(kind) in (Union, UnionType):
         members = get_args(kind)
-    return tuple(member for member in members if member is not NoneType)
+    return tuple(member for member in members if member not in (NoneType, msgspec.UnsetType))
 
 
 def _meant_alternative(value: Any, kind: Any) -> Any:

@@ -506,6 +506,15 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             raise InvalidInput(f"task: a batch mounts at most {MAX_MOUNTED_VOLUMES} volumes; split it")
         self.order()  # raises for a cycle
 
+    @property
+    def parsed_tables(self) -> tuple[GroupShape, ...]:
+        """Its services, for `releases.find_addition`. Raises InvalidInput."""
+        if not self.service:
+            return ()
+        from .workers import worker_specs  # `run` has no services, and must start quickly
+
+        return tuple(worker_specs(self))
+
     def labels(self) -> dict[str, str]:
         """What the master must know of the spec: its parent, whom to notify, and which workdirs to keep."""
         workdirs = [workdir for group in self.task for workdir in group.workdirs()]

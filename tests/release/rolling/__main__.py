@@ -19,9 +19,9 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Generator, Sequence
 from pathlib import Path
-import time
 
 from mesos_actor.protocol.releases import THIS
 from mesos_actor.runtime.local_processes import ClusterProcesses, free_ports
@@ -174,6 +174,9 @@ class Site(ClusterProcesses):
         summary = self.work.end()
         self.old.ok("wait", "niceness")
         assert int(self.old.ok("logs", "--stdout", "niceness")) == min(19, os.nice(0) + 7)
+        assert "niceness = 7" in self.new.ok("show", "--definition", "niceness")
+        assert f"install mesos-actor {NEXT}" in self.old.fails("show", "--definition", "niceness")
+        self.say(self.old.ok("show", "niceness"))
         until(
             lambda: {row["release"] for row in self.old.rows("hosts")} == {str(NEXT)},
             "all launchers are replaced",

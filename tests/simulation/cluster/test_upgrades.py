@@ -6,6 +6,7 @@ import random
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -13,8 +14,13 @@ from mesos_actor import Command, Framework, Offer, Resources, Status, Task
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.constraints import parse_constraint
 from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.hosting.submission import SUBMISSION, Submission, read_state
 from mesos_actor.features.jobs.specs import task_shape
+from mesos_actor.features.jobs.specs.conversion import convert
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol import releases
+from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import OperationId, Role, TaskId
 from mesos_actor.protocol.messages.clients import FinishUpgrade, SetRoleWeight
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -156,6 +162,45 @@ def test_before_the_finish_nothing_new_is_launched_or_stored(monkeypatch: pytest
     sim.run(10)
     assert f"needs mesos-actor {NEW}" in late.messages["agent0"]
     assert scene.hosts_of_launches == {"agent1"}
+
+
+def test_a_waiting_program_with_a_new_key_is_refused_although_no_host_suits(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = Scene(monkeypatch).sim
+    early = Batch(batch_spec(batch(constraints=["hostname==agent0"])))
+    errors: list[object] = []
+    monkeypatch.setattr(early, "on_error", lambda *error: errors.append(error))
+    sim.add_framework(early)
+    sim.run(5)
+    assert "umask: is new" in str(errors)
+
+    data_of(ask(sim, FINISH, "cluster"))
+    late = Batch(batch_spec(batch()))
+    sim.add_framework(late)
+    sim.run(60)
+    assert late.state.outcome == "finished"
+
+
+def test_a_new_key_in_the_services_of_a_batch_is_refused_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = Scene(monkeypatch).sim
+    workers = {"name": "w", "command": ["sleep", "9"], "umask": "027"}
+    driver = batch(umask="", instances=1) | {"service": [workers]}
+
+    assert "umask: is new" in ask(sim, submission(sim, "batch", driver)).text
+
+
+def test_an_older_client_is_told_which_release_can_read_a_job() -> None:
+    stored = msgspec.json.encode(Submission("batch", batch(teleport=True), release=str(NEW)))
+
+    with pytest.raises(InvalidInput, match=f"install mesos-actor {NEW} for this client"):
+        read_state({SUBMISSION: stored})
+
+
+def test_a_mistake_in_a_key_that_is_unset_by_default_is_explained() -> None:
+    class Table(msgspec.Struct):
+        niceness: int | msgspec.UnsetType = msgspec.UNSET
+
+    with pytest.raises(InvalidInput, match=r"^niceness: .*whole number"):
+        convert({"niceness": "high"}, Table)
 
 
 def test_why_names_the_release_that_a_waiting_job_needs(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,7 +1,7 @@
 """`python -m laptop PATIENCE_S OPTIONS HOST...` is a member's program, which runs until the file `stop` appears.
 
-Its calls, its actor and its framework work all the time. When a file `HOST.visit` appears, the program starts new workers
-on that host, expects them to have the version in that file, and deletes the file. OPTIONS is the JSON of an
+Its calls, its actor and its framework work all the time. When a file `HOST.visit` appears, the program starts new
+workers on that host, expects them to have the version in that file, and deletes the file. OPTIONS is the JSON of an
 executor's options with which its workers keep the program's own release, such as an image.
 """
 

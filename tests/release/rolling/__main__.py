@@ -161,7 +161,6 @@ class Site(ClusterProcesses):
     def check_new_key_waits(self) -> None:
         reason = self.new.ok("why", "niceness")
         assert f"mesos-actor>={NEXT}" in reason, reason
-        self.say(reason)
 
     def finish(self) -> str:
         """Finish the upgrade before the last host has it, and end the work. Returns the work's summary."""
@@ -172,11 +171,12 @@ class Site(ClusterProcesses):
         self.check_new_key_waits()  # every launcher still runs a member of the store
 
         summary = self.work.end()
+        self.say("the work has ended")
         self.old.ok("wait", "niceness")
         assert int(self.old.ok("logs", "--stdout", "niceness")) == min(19, os.nice(0) + 7)
         assert "niceness = 7" in self.new.ok("show", "--definition", "niceness")
         assert f"install mesos-actor {NEXT}" in self.old.fails("show", "--definition", "niceness")
-        self.say(self.old.ok("show", "niceness"))
+        assert "1 finished" in self.old.ok("show", "niceness")
         until(
             lambda: {row["release"] for row in self.old.rows("hosts")} == {str(NEXT)},
             "all launchers are replaced",

@@ -6,6 +6,7 @@ message `Greet` to every agent that registers, whatever release the agent has.
 
 from __future__ import annotations
 
+import py_compile
 import re
 import sys
 from pathlib import Path
@@ -88,3 +89,4 @@ def install_releases(directory: Path) -> None:
     (package,) = directory.glob("new/lib/*/site-packages/mesos_actor")
     for path, text in edit_sources(package).items():
         path.write_text(text)
+        py_compile.compile(str(path), doraise=True)

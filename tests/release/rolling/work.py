@@ -57,7 +57,7 @@ class Work:
         self.shared = shared
         self.record = record
         self.ledger = shared / "ledger"
-        self.stop_file = laptop.site.directory / "stop"
+        self.stop_file = shared / "stop"
         self.programs: dict[str, LocalProcess] = {}
 
     def now_s(self) -> float:
@@ -82,13 +82,14 @@ class Work:
         laptop = self.laptop
         shutil.copy(PROGRAMS / "witness.py", self.shared)
         shutil.copytree(Path(__file__).with_name("laptop"), laptop.site.directory / "laptop")
-        self._spawn("program", laptop.program[0], "-m", "laptop", str(PATIENCE_S), json.dumps(worker_options), *hosts)
+        arguments = (str(PATIENCE_S), str(self.stop_file), json.dumps(worker_options), *hosts)
+        self._spawn("program", laptop.program[0], "-m", "laptop", *arguments)
         line = 'cd "$MESOS_SANDBOX"; mkfifo go; echo begun; cat go'
         self._spawn("run", *laptop.command("run", "--name", "waiting", "--image", image, *SMALL, "--", line))
 
         store = tomllib.loads((ROOT / "examples/etcd/etcd.toml").read_text())
         self.apply(store | {"instances": len(hosts), "min_instances": len(hosts) - 1})
-        line = f"until [ -e {self.shared}/stop ]; do sleep 2; done"
+        line = f"until [ -e {self.stop_file} ]; do sleep 2; done"
         self.apply(make_batch("gang", line, instances=3, gang=True, cpus=0.1, mem=64, time_limit="3h"))
         until(lambda: len(laptop.rows("endpoints", "etcd")) == len(hosts), "the store is ready", PATIENCE_S)
         addresses = [row.split()[0] for row in laptop.ok("endpoints", "etcd").splitlines()[1:]]
@@ -132,7 +133,6 @@ class Work:
         """End all work, check its results, and return a summary."""
         self.check_alive()
         self.stop_file.touch()
-        (self.shared / "stop").touch()
         (pipe,) = self.shared.parent.glob("*/agent/sandboxes/**/go")
         pipe.write_text("ended\n")
         for program in self.programs.values():
@@ -154,7 +154,7 @@ class Work:
     def judge(self, operator: Host) -> str:
         """Check the ledger against the promises, and that no instance has started twice. Returns the judge's words."""
         record = self.record
-        rows = {row["name"]: row for row in operator.rows("jobs", "--all", "--limit", "0")}
+        rows = {row["name"]: row for row in operator.rows("jobs", "--all")}
         for job in record.jobs:
             row = rows[job.name]
             job.ids = [row["framework_id"]]

@@ -1,4 +1,4 @@
-"""`python -m laptop PATIENCE_S OPTIONS HOST...` is a member's program, which runs until the file `stop` appears.
+"""`python -m laptop PATIENCE_S STOP OPTIONS HOST...` is a member's program, which runs until the file STOP appears.
 
 Its calls, its actor and its framework work all the time. When a file `HOST.visit` appears, the program starts new
 workers on that host, expects them to have the version in that file, and deletes the file. OPTIONS is the JSON of an
@@ -8,22 +8,27 @@ executor's options with which its workers keep the program's own release, such a
 from __future__ import annotations
 
 import json
+import os
 import random
 import sys
 import time
+import traceback
 import zlib
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import mesos_actor
 from mesos_actor import Cluster, ClusterExecutor, Framework, Offer, Resources, Status, TaskState, command_task
 
-from .own_code import Counter, examine, name_container
+from .own_code import Counter, examine, wait_once
 
 LARGE = random.Random(0).randbytes(5 << 20)
-STOP = Path("stop")
+STOP = Path(sys.argv[2])
+PATIENCE_S = float(sys.argv[1])
+PACE_S = PATIENCE_S / 240
+"""A second, or more on a slow machine."""
 
 
 class Chain(Framework):
@@ -44,7 +49,7 @@ class Chain(Framework):
             else:
                 self.launches += 1
                 self.current = f"link-{self.launches}"
-                self.accept(offer, [command_task(self.current, "sleep 3", share)])
+                self.accept(offer, [command_task(self.current, f"sleep {3 * PACE_S}", share)])
 
     def on_update(self, status: Status) -> None:
         if status.task_id != self.current or not mesos_actor.is_terminal(status.state):
@@ -58,21 +63,19 @@ class Chain(Framework):
 
 
 def open_executor(host: str, **options: Any) -> ClusterExecutor:
-    return ClusterExecutor(1, cpus=0.1, mem=200, retries=0, constraints=[f"hostname=={host}"], **options)
+    return ClusterExecutor(cpus=0.1, mem=200, retries=0, constraints=[f"hostname=={host}"], **options)
 
 
 def call_all_the_time(cluster: Cluster, host: str) -> int:
     counter = cluster.spawn(Counter).options(retry=True)
     count = 0
-    with open_executor(host) as executor:
-        container = executor.submit(name_container).result()
+    with open_executor(host) as executor, open_executor(host) as patient:
+        long_call = patient.submit(wait_once, STOP)
         while not STOP.exists():
             count += 1
-            answer = counter.ask(Counter.add)
-            while not answer.done():  # an idle worker would be given back
-                executor.submit(time.sleep, 0.5).result()
-            assert answer.result() == count
-            assert executor.submit(name_container).result() == container
+            assert counter.ask(Counter.add).result() == count, "the actor has restarted"
+            executor.submit(time.sleep, PACE_S).result()
+        long_call.result()
     return count
 
 
@@ -97,13 +100,19 @@ def serve_visits(cluster: Cluster, host: str, options: dict[str, Any]) -> int:
         request.unlink()
 
 
-def main(patience_s: str, options: str, *hosts: str) -> None:
-    with Cluster(timeout_s=float(patience_s)) as cluster, ThreadPoolExecutor(len(hosts) + 2) as threads:
+def exit_on_failure(future: Future[Any]) -> None:
+    if error := future.exception():
+        traceback.print_exception(error)
+        os._exit(1)  # the other threads would go on
+
+
+def main(options: str, *hosts: str) -> None:
+    with Cluster(timeout_s=PATIENCE_S) as cluster, ThreadPoolExecutor(len(hosts) + 2) as threads:
         chain = threads.submit(mesos_actor.run, Chain())
         calls = threads.submit(call_all_the_time, cluster, hosts[0])
         visits = [threads.submit(serve_visits, cluster, host, json.loads(options)) for host in hosts]
         for future in (chain, calls, *visits):
-            future.add_done_callback(lambda _: STOP.touch())  # so a failure ends the program
+            future.add_done_callback(exit_on_failure)
 
     visited = sum(visit.result() for visit in visits)
     assert calls.result() and chain.result().finished
@@ -111,4 +120,4 @@ def main(patience_s: str, options: str, *hosts: str) -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main(*sys.argv[3:])

@@ -1,7 +1,8 @@
 """A user's module that no host has, so it must travel with the calls and the actors."""
 
-import os
+import time
 import zlib
+from pathlib import Path
 
 import mesos_actor
 
@@ -11,8 +12,11 @@ def examine(data: bytes) -> tuple[str, int, bytes]:
     return mesos_actor.__version__, zlib.crc32(data), data[::-1]
 
 
-def name_container() -> str:
-    return os.environ["MESOS_CONTAINER_ID"]
+def wait_once(stop_file: Path) -> None:
+    """Last through the whole upgrade. A second start fails."""
+    stop_file.with_name("call-has-begun").touch(exist_ok=False)
+    while not stop_file.exists():
+        time.sleep(1)
 
 
 class Counter(mesos_actor.Actor):

@@ -173,7 +173,8 @@ class Constraint(msgspec.Struct, frozen=True):
     def describe_failure(self, found: str | None) -> str:
         """Say that the constraint is not met by a host whose attribute has the value `found`, or is absent."""
         has = f"no {self.name}" if found is None else f"{self.name} {found}"
-        return f"{self}: the host has {has}"
+        who = "the host or its launcher" if self.name == RELEASE else "the host"
+        return f"{self}: {who} has {has}"
 
     def holds_at(self, site: Site) -> bool:
         """Whether an agent meets the constraint; for a relation, whether it has the attribute."""

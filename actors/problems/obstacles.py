@@ -18,7 +18,7 @@ from ...protocol.resources.bundle import MILLI, Resources
 from ...protocol.resources.text import SIZED_NAMES, amount_text
 from ...protocol.validation.quotas import lineage
 from ..actor import SECOND_US
-from ..constraints import KEEPS_LIMITS, Constraint, Operator
+from ..constraints import KEEPS_LIMITS, RELEASE, Constraint, Operator
 from ..inspection.queries import Candidate, View, agent_mode, are_hosts_checked, postpone
 from ..inspection.supply import PossibleHosts
 from ..leader_state.entries import AgentEntry
@@ -205,6 +205,9 @@ def _of_constraints(unmet: Sequence[Constraint]) -> Obstacle:
         return Obstacle(text, "leave the limits out, or add a host with cgroup v2", command("hosts"))
     which = "the constraint" if len(unmet) == 1 else "all of the constraints"
     text = f"no host meets {which} {quoted(', '.join(map(str, unmet)))}"
+    if len(unmet) == 1 and unmet[0].name == RELEASE:  # usually the user has not written this constraint
+        remedy = "leave out that release's new keys, or upgrade a host and drain it if its launcher is old"
+        return Obstacle(text, remedy, command("hosts"))
     return Obstacle(text, "change the constraints, or add such a host", command("hosts"))
 
 

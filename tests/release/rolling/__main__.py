@@ -160,7 +160,7 @@ class Site(ClusterProcesses):
 
     def check_new_key_waits(self) -> None:
         reason = self.new.ok("why", "niceness")
-        assert f"mesos-actor>={NEXT}" in reason, reason
+        assert f"mesos-actor>={NEXT}" in reason and "new keys" in reason, reason
 
     def finish(self) -> str:
         """Finish the upgrade before the last host has it, and end the work. Returns the work's summary."""

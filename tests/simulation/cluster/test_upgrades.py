@@ -211,7 +211,7 @@ def test_why_names_the_release_that_a_waiting_job_needs(monkeypatch: pytest.Monk
     sim.run(5)
 
     texts = [refusal.text for refusal in sim.leader.scheduling.explain(job, 0)]
-    assert f"mesos-actor>={NEW}: the host has mesos-actor {OLD}" in texts
+    assert f"mesos-actor>={NEW}: the host or its launcher has mesos-actor {OLD}" in texts
 
 
 def test_only_an_operator_of_the_new_release_finishes_and_only_with_all_masters(

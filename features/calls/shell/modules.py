@@ -32,6 +32,8 @@ MAX_UNUSED_BYTES = 1 << 20
 """A package with at most this much source is sent whole, since its functions may import the rest."""
 _FIRST_READ: dict[Path, tuple[object, bytes]] = {}
 """Each file that was sent, with its module's spec, which `importlib.reload` replaces. Shared by all executors."""
+_PARSING = threading.Lock()
+"""Python 3.11 may raise SystemError when two threads are in `ast.parse` (CPython's gh-106905)."""
 
 
 class OwnModules:
@@ -118,7 +120,8 @@ def _imports_of(script: Path, root: Path) -> set[Path]:
     found: dict[Path, None] = {script: None}
     for path in (waiting := list(found)):
         try:
-            tree = ast.parse(path.read_bytes())
+            with _PARSING:
+                tree = ast.parse(path.read_bytes())
         except (OSError, SyntaxError, ValueError):
             continue  # not Python source, for example a frozen program
         package = path.parent.relative_to(root).parts if path.is_relative_to(root) else ()

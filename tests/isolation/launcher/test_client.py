@@ -138,7 +138,7 @@ def connected(tmp_path: Path, events: list[dict[str, Any]]) -> tuple[LauncherCli
 def test_a_launcher_gets_no_field_that_it_does_not_know(tmp_path: Path) -> None:
     events: list[dict[str, Any]] = []
     client = LauncherClient(tmp_path, events.append, lambda _listing: None)
-    client._loop = Mock()
+    client._loop = client._outlet = Mock()
     elsewhere = TRUE._replace(chdir="/tmp")
     client.launch("early", elsewhere)
     client.launch("ordinary", TRUE)
@@ -186,7 +186,7 @@ def test_only_an_old_launcher_is_replaced_and_only_when_it_is_idle(
 
 
 def test_a_launcher_that_names_no_fields_gets_no_launch(client: LauncherClient) -> None:
-    client._loop = Mock()
+    client._loop = client._outlet = Mock()
     client._on_message({"k": "welcome", "version": 1, "pid": 77, "damage": ""})
     client._on_all_listed()
 

@@ -70,6 +70,7 @@ SECTIONS = {
             "operators.invitations.invite", "Print the command with which an agent or a user joins."
         ),
         "join": CommandEntry("operators.invitations.join", "Join a cluster as a user or an agent, with an invitation."),
+        "finish-upgrade": CommandEntry("operators.masters.finish_upgrade", "End the way back to the previous release."),
         "context": CommandEntry("contexts.context", "List the clusters that you have joined, and choose one."),
         "completion": CommandEntry("completion.completion", "Print the completion script for your shell."),
         "version": CommandEntry("guidance.about.print_version", "Print the version."),
@@ -81,7 +82,6 @@ SECTIONS = {
         "events": CommandEntry("events.events", "List changes of masters, hosts and jobs, and failures."),
         "audit": CommandEntry("operators.access.audit", "List who gave which order."),
         "masters": CommandEntry("operators.masters.masters", "List, add or remove masters, or transfer leadership."),
-        "finish-upgrade": CommandEntry("operators.masters.finish_upgrade", "End the way back to the previous release."),
         "keys": CommandEntry("operators.keys.keys", "List and revoke keys, and rotate the cluster key."),
         "reload": CommandEntry("operators.reload.reload", "Make masters and agents read their configuration again."),
         "registry": CommandEntry("operators.registry.registry", "Show, back up and restore the masters' state."),

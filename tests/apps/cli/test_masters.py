@@ -124,6 +124,7 @@ class Replicas:
             operation_id=message.operation_id,
             name=name,
             state=self.state[name],
+            version="0.6.1",
             origin=Origin(ClusterId("c"), f"{name[:2]}disk-and-more", Term(self.term[name])),
             leader=address_of(self.leader),
             first_index=1,
@@ -238,10 +239,10 @@ def test_masters_shows_who_leads_and_how_far_each_is(cli: Cli, replicas: Replica
 
     assert ended.status == 0, ended
     assert [line.split() for line in ended.lines] == [
-        ["MASTER", "STATE", "TERM", "COMMIT", "APPLIED", "LAG", "LOG", "HEARD", "CLOCK", "DISK", "ID"],
-        ["h1:5050", "*", "leader", "3", "40", "40", "0", "1.5", "KiB", "-", "-", "h1disk-a"],
-        ["h2:5050", "follower", "3", "38", "38", "2", "1.5", "KiB", "31", "ms", "-", "h2disk-a"],
-        ["h3:5050", "follower", "3", "40", "40", "0", "1.5", "KiB", "31", "ms", "+2.5", "s", "h3disk-a"],
+        ["MASTER", "STATE", "TERM", "COMMIT", "APPLIED", "LAG", "LOG", "HEARD", "CLOCK", "RELEASE", "DISK", "ID"],
+        ["h1:5050", "*", "leader", "3", "40", "40", "0", "1.5", "KiB", "-", "-", "0.6.1", "h1disk-a"],
+        ["h2:5050", "follower", "3", "38", "38", "2", "1.5", "KiB", "31", "ms", "-", "0.6.1", "h2disk-a"],
+        ["h3:5050", "follower", "3", "40", "40", "0", "1.5", "KiB", "31", "ms", "+2.5", "s", "0.6.1", "h3disk-a"],
     ]
 
 
@@ -272,7 +273,7 @@ def test_a_dead_master_is_shown_with_the_leaders_data(cli: Cli, replicas: Replic
     ended = cli("masters")
 
     assert ended.status == 0, ended
-    assert ended.lines[2].split() == ["h2:5050", "no", "answer", "-", "-", "-", "2", "-", "-", "-", "-"]
+    assert ended.lines[2].split() == ["h2:5050", "no", "answer", "-", "-", "-", "2", "-", "-", "-", "-", "-"]
     assert json.loads(cli("masters", "--json").out)[1] == {
         "master": "h2:5050",
         "state": "no answer",

@@ -37,7 +37,7 @@ def test_the_constraints_can_be_read() -> None:
     shown = [text for line in re.findall(r"^\| (`.*?) \|", section("Constraints"), re.M) for text in line.split(", ")]
 
     assert [str(parse_constraint(text.strip("`"))) for text in shown] == [text.strip("`") for text in shown]
-    assert len(shown) == 7
+    assert len(shown) == 8
 
 
 def test_the_example_prints_what_its_comments_say(capsys: pytest.CaptureFixture[str]) -> None:

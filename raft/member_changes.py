@@ -11,6 +11,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from ..protocol import releases
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import OperationId, Term
 from ..protocol.messages.base import Message
@@ -94,8 +95,8 @@ class MemberChanges:
         self.begin_copy_check: Callable[[], CopyCheck] = lambda: lambda _names: True
         """Called when a change begins."""
         self._change: _Change | None = None
-        #: new master -> (its disk, when it last greeted us)
-        self._greeted: dict[str, tuple[str, float]] = {}
+        #: new master -> (its disk and release, when it last greeted us)
+        self._greeted: dict[str, tuple[Origin, float]] = {}
 
     @property
     def is_pending(self) -> bool:
@@ -104,12 +105,13 @@ class MemberChanges:
 
     def joining(self, now_s: float) -> dict[str, str]:
         """Name -> disk of the masters that wait to be added."""
-        return {name: disk for name, (disk, at_s) in sorted(self._greeted.items()) if now_s - at_s < PATIENCE_S}
+        greeted = sorted(self._greeted.items())
+        return {name: origin.storage_id for name, (origin, at_s) in greeted if now_s - at_s < PATIENCE_S}
 
-    def on_greeting(self, name: str, storage_id: str) -> None:
+    def on_greeting(self, name: str, origin: Origin) -> None:
         """Note the Hello, sent twice a second, of a master that was started with --join."""
         self._greeted.pop(name, None)
-        self._greeted[name] = (storage_id, self._replica.now_s)
+        self._greeted[name] = (origin, self._replica.now_s)
         if len(self._greeted) > MAX_JOINING:
             del self._greeted[next(iter(self._greeted))]
 
@@ -180,6 +182,8 @@ class MemberChanges:
             waiting = f"name {' or '.join(joining)}, or " if joining else ""
             remedy = f"{waiting}run there: mesos-actor start --as master --join --masters {own_name}"
             return self._wait(change, f"waiting for {name}", f"no master at {name} asks to join; {remedy}")
+        if name in joining:
+            self._check_release(name)
         if name in joining and change.storage_id != joining[name]:
             change.storage_id = joining[name]
             change.began_s = replica.now_s
@@ -209,6 +213,13 @@ class MemberChanges:
         progress.counts = True
         replica.engine.matched(name, progress.match_index)
         return "waiting for a majority to store the new list"
+
+    def _check_release(self, name: str) -> None:
+        """Refuse a new master that is too old. It would confirm the log, get a vote, and stop on applying the log."""
+        origin, _ = self._greeted[name]
+        needed = self._replica.members.cluster_release
+        if releases.parse_release(origin.release) < releases.parse_release(needed):
+            raise InvalidInput(f"{name} runs mesos-actor {origin.release}; install {needed} there first")
 
     def _remove(self, change: _Change) -> str:
         replica = self._replica

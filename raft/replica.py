@@ -306,6 +306,8 @@ class Replica:
             if not (isinstance(message, Hello) and message.answer):
                 self.send(peer, self.members.hello(self.engine.term, peer, message.origin.storage_id))
         elif theirs or isinstance(message, Hello) or peer in self.members.others or peer in self.leadership.progress:
+            if self.members.releases.get(peer) != message.origin.release:
+                self.rest = None  # only a whole turn reports the new release
             self.members.heard(peer, message.origin)
             if rest is not None and peer in self.members.others:
                 rest.admitted[peer] = message.origin
@@ -319,7 +321,7 @@ class Replica:
         if not message.learner or self.members.counts(peer, message.origin.storage_id):
             return
         if message.joining:
-            self.leadership.changes.on_greeting(peer, message.origin.storage_id)
+            self.leadership.changes.on_greeting(peer, message.origin)
         else:
             self.leadership.replace(peer, message.origin.storage_id)
 

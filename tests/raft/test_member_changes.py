@@ -5,7 +5,9 @@ from __future__ import annotations
 import copy
 
 import pytest
+from msgspec.structs import replace
 
+from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import ConfigError, InvalidInput, MasterRemoved
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
@@ -86,6 +88,22 @@ def test_a_change_that_would_lose_the_majority_is_refused() -> None:
     with pytest.raises(InvalidInput, match="would lose the majority"):
         change(group, "a", False)
     assert group.leader.name == "a" and group.leader.members.names == ("a", "b", "c")
+
+
+def test_a_master_older_than_the_clusters_release_is_not_added(monkeypatch: pytest.MonkeyPatch) -> None:
+    group = founded(3)
+    origin = Membership.origin
+    older = str(releases.THIS.previous)
+    with monkeypatch.context() as patch:
+        patch.setattr(Membership, "origin", lambda members, term: replace(origin(members, term), release=older))
+        joined(group, "d")
+        with pytest.raises(InvalidInput, match=f"d runs mesos-actor {older}; install {releases.THIS} there"):
+            change(group, "d", True)
+    assert group.leader.members.names == ("a", "b", "c")
+
+    group.run(1)
+    change(group, "d", True)
+    assert "d" in group.leader.members.names
 
 
 def test_a_wrong_address_is_refused_with_the_right_one() -> None:

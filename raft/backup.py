@@ -132,13 +132,22 @@ def decode_backup(data: bytes) -> Backup:
     except _BAD_DATA as error:
         raise _unreadable(str(error)) from None
     for record in backup.records:
-        if isinstance(record, ClusterRecord) and releases.parse_release(record.release) > releases.THIS:
-            _refuse("release", record.release, f"is newer than this release, {releases.THIS}", _NEWER)
+        if isinstance(record, ClusterRecord):
+            _check_release(releases.parse_release(record.release))
 
     check(backup)
     if backup.digest != (found := digest(backup)):
         _refuse("digest", backup.digest, f"is not that of the records, {found}", _DAMAGED)
     return backup
+
+
+def _check_release(release: releases.Release) -> None:
+    """Raise InvalidInput unless this release may use the work directory that the backup would give."""
+    if release > releases.THIS:
+        _refuse("release", str(release), f"is newer than this release, {releases.THIS}", _NEWER)
+    if not releases.are_neighbours(release, releases.THIS):
+        fix = f"restore it with mesos-actor {release}, and then upgrade one release at a time"
+        _refuse("release", str(release), f"is too old for this release, {releases.THIS}", fix)
 
 
 def digest(backup: Backup) -> str:

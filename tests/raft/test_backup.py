@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import (
     Address,
@@ -70,6 +71,7 @@ def registries(draw: st.DrawFn) -> Records:
     ]
     cluster = replace(
         cluster,
+        release=str(releases.THIS),
         next_agent=len(agents) + draw(st.integers(0, 5)),
         next_framework=len(frameworks) + draw(st.integers(0, 5)),
     )
@@ -248,3 +250,16 @@ def test_an_operation_id_may_equal_the_id_of_a_framework_without_one() -> None:
     records = (CLUSTER, first, FrameworkRecord(FrameworkId("c-0001"), first.info, operation_id=OperationId("c-0000")))
 
     assert decode_backup(encode_backup(records, 1, 1, 0)).records == records
+
+
+def test_only_a_backup_of_this_release_or_the_previous_one_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    def read(release: str) -> Backup:
+        return decode_backup(encode_backup([msgspec.structs.replace(CLUSTER, release=release)], 1, 1, 1))
+
+    monkeypatch.setattr(releases, "THIS", releases.Release(0, 10))
+
+    assert read("0.9").cluster_id == read("0.10").cluster_id == "c"
+    with pytest.raises(InvalidInput, match="is newer than this release"):
+        read("0.11")
+    with pytest.raises(InvalidInput, match=r"restore it with mesos-actor 0\.8"):
+        read("0.8")

@@ -16,7 +16,9 @@ def of_upgrade(view: View) -> Iterator[Problem]:
     masters = {name: releases.parse_release(text) for name, text in cluster.follower_releases.items()}
     masters[node_of(view.leader).removeprefix("tcp://")] = releases.THIS
     hosts = [agent.info for agent in cluster.agents.values()]
-    newest = max([*masters.values(), *(host.agent_release for host in hosts)])
+    # A host that is away may have gone back since, or be known only from a backup.
+    present = [agent.info.agent_release for agent in cluster.agents.values() if agent.connected]
+    newest = max([*masters.values(), *present])
 
     lagging_masters = sorted(name for name, release in masters.items() if release < newest)
     lagging_hosts = [host.hostname for host in hosts if host.agent_release < newest]

@@ -26,10 +26,17 @@ class Upgrades(TermPart):
     @handles(FinishUpgrade, sender=Sender.OPERATOR)
     def on_finish(self, ctx: Context, sender: Address, message: FinishUpgrade) -> None:
         command = RaiseRelease(str(releases.THIS))
+        newest = max(map(releases.parse_release, self.cluster.follower_releases.values()), default=releases.THIS)
         if message.release != command.release:
             text = (
                 f"The leading master runs mesos-actor {command.release}, and this command "
                 f"{releases.parse_release(message.release)}; install the new release on all masters, and finish there"
+            )
+            self.replies.refuse(ctx, sender, message, "invalid", text)
+        elif self.cluster.is_upgrade_finished and newest > releases.THIS:
+            text = (
+                f"The upgrade to {newest} has not reached the leading master; "
+                f"install mesos-actor {newest} on all masters, and finish there"
             )
             self.replies.refuse(ctx, sender, message, "invalid", text)
         elif self.cluster.is_upgrade_finished:

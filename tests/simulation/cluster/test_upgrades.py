@@ -87,6 +87,18 @@ def titles(sim: SimCluster) -> list[str]:
     return [problem["title"] for problem in rows(sim, "problems", "cluster")]
 
 
+def announce_releases(patch: pytest.MonkeyPatch, name: str, own: releases.Release, others: releases.Release) -> None:
+    """Let the master `name` tell its peers of another release than the rest do."""
+    origin = Membership.origin
+    patch.setattr(
+        Membership,
+        "origin",
+        lambda members, term: replace(
+            origin(members, term), release=str(own if members.identity.member == name else others)
+        ),
+    )
+
+
 def draw_faults(rng: random.Random) -> Iterator[faults.AnyFault]:
     for host in ("master0", "master1", "master2", "agent0", "agent1"):
         kind: Callable[[str, int, int], faults.AnyFault] = rng.choice([faults.Crash, faults.Pause, faults.Isolate])
@@ -227,18 +239,37 @@ def test_only_an_operator_of_the_new_release_finishes_and_only_with_all_masters(
     sim.run(3)
     assert f"Master {name} does not answer" in ask(sim, FINISH, "cluster").text
 
-    origin = Membership.origin
-    monkeypatch.setattr(
-        Membership,
-        "origin",
-        lambda members, term: replace(
-            origin(members, term), release=str(OLD if members.identity.member == name else NEW)
-        ),
-    )
+    announce_releases(monkeypatch, name, OLD, others=NEW)
     follower.start()
     sim.run(5)
     assert f"Master {name} runs mesos-actor {OLD}" in ask(sim, FINISH, "cluster").text
     assert titles(sim) == [f"1 master lacks release {NEW}", f"1 host lacks release {NEW}"]
+
+
+def test_a_leader_that_lags_does_not_call_the_upgrade_finished(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = cluster(agents=0, masters=3)
+    sim.run(3)
+    finish = replace(FINISH, release=str(OLD))
+    data_of(ask(sim, finish, "cluster"))
+
+    follower = next(master for master in sim.masters if not master.leads)
+    announce_releases(monkeypatch, follower.replica.name, NEW, others=OLD)
+    follower.crash()
+    follower.start()
+    sim.run(5)
+
+    assert f"install mesos-actor {NEW} on all masters" in ask(sim, finish, "cluster").text
+
+
+def test_a_newer_host_that_is_away_calls_for_no_upgrade() -> None:
+    sim = cluster(agents=0)
+    sim.add_agent(settings={"version": f"{NEW}.0"})
+    sim.run(3)
+    assert f"1 master lacks release {NEW}" in titles(sim)
+
+    sim.agents[0].crash()
+    sim.run(3)
+    assert f"1 master lacks release {NEW}" not in titles(sim)
 
 
 def test_releases_are_not_compared_as_decimals() -> None:

@@ -137,7 +137,7 @@ class Site(ClusterProcesses):
     def use_new_client(self) -> None:
         """Before the finish, the newer client may do all that the way back allows, and nothing else."""
         self.work.apply(dict(SERVICE), self.new)
-        attempts = [("submit", *WITH_NEW_KEY), ("run", *WITH_NEW_KEY)]
+        attempts: list[tuple[str, ...]] = [("submit", *WITH_NEW_KEY), ("run", *WITH_NEW_KEY)]
         for name in ("newer", "another"):  # a change of a service, and a new service
             path = self.new.site.directory / f"{name}.json"
             path.write_text(json.dumps(SERVICE | {"name": name, "role": "lab", "niceness": 7}))

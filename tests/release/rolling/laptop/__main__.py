@@ -111,7 +111,8 @@ def main(options: str, *hosts: str) -> None:
         chain = threads.submit(mesos_actor.run, Chain())
         calls = threads.submit(call_all_the_time, cluster, hosts[0])
         visits = [threads.submit(serve_visits, cluster, host, json.loads(options)) for host in hosts]
-        for future in (chain, calls, *visits):
+        futures: list[Future[Any]] = [chain, calls, *visits]
+        for future in futures:
             future.add_done_callback(exit_on_failure)
 
     visited = sum(visit.result() for visit in visits)

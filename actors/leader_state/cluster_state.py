@@ -368,10 +368,8 @@ class ClusterState:
 
     def addition_error(self, message: SubmitJob | Instruct | Subscribe) -> str:
         """Why the job in the message must not be stored before the upgrade is finished; empty if it may."""
-        return (
-            releases.addition_error(message.addition, releases.parse_release(message.release), self.finished_release)
-            or ""
-        )
+        release = releases.parse_release(message.release)
+        return releases.addition_error(message.addition, release, self.finished_release) or ""
 
     def is_held_by_restore(self, framework: FrameworkEntry | FrameworkRecord) -> bool:
         """Whether the job may start nothing until an operator releases the jobs of the restored backup."""

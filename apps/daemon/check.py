@@ -19,6 +19,7 @@ from ...runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, che
 from ...transport.routing.own_host import every_interface
 from ...transport.security import user_key_dir
 from .listener import check_certificate, creates_key, keys_of
+from .release_file import check_release
 from .start_config import ProcessRole, StartConfig, own_hosts, own_master
 
 
@@ -101,6 +102,7 @@ def _probe(config: StartConfig, setting: str, port: int) -> Said:
 
 def _work_dir(config: StartConfig, part: ProcessRole) -> Said:
     directory = config.directory(part.role)
+    check_release(directory)
     check_use(config.work_dir, part.role)
     if config.master.history_max_age_ms:
         check_upgraded(directory / HISTORY_DIRECTORY)

@@ -47,6 +47,7 @@ from ...runtime.standard_streams import say
 from ...runtime.store import SqliteStore
 from ...runtime.work_directory import LAUNCHER_DIRECTORY, STOP_SIGNAL, STORE_FILE, daemon_in, location_of, lock_holder
 from .agent_assembly import CONTAINERIZERS_FILE, AgentAssembly, open_agents_store
+from .release_file import check_release
 
 PATIENCE_S = 20.0
 """How long a process may take to exit or to answer, beyond the grace periods of tasks."""
@@ -146,6 +147,8 @@ def end_tasks(directory: Path) -> list[str]:
     Their exits are dropped, and the records say that the host was stopped in order. So the next agent reports them as
     stopped with their host, which costs their jobs nothing. The exit status of a task that had ended by itself is kept.
     """
+    check_release(directory)
+
     # The store's lock keeps an agent from starting meanwhile.
     with contextlib.closing(open_agents_store(directory / STORE_FILE, directory / LAUNCHER_DIRECTORY)) as store:
         records = store.load("agent")

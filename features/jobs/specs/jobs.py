@@ -511,9 +511,9 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         """Its services, for `releases.find_addition`. Raises InvalidInput."""
         if not self.service:
             return ()
-        from .workers import worker_specs  # `run` has no services, and must start quickly
+        from .services import ServiceSpec  # `run` has no services, and must start quickly
 
-        return tuple(worker_specs(self))
+        return tuple(convert(table, ServiceSpec) for table in self.service)
 
     def labels(self) -> dict[str, str]:
         """What the master must know of the spec: its parent, whom to notify, and which workdirs to keep."""

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.daemon.release_file import RELEASE_FILE, ReleasePort, check_release
+from mesos_actor.apps.daemon.stopping import end_tasks
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.releases import Release
@@ -24,6 +25,14 @@ def test_the_release_follows_the_clusters_but_never_falls_or_passes_the_daemons(
         noted.append(str(check_release(tmp_path)))
 
     assert noted == ["0.9", "0.10", "0.10"]
+
+
+def test_an_older_stop_leaves_the_directory_alone(tmp_path: Path) -> None:
+    (tmp_path / RELEASE_FILE).write_text("0.11\n")
+
+    with pytest.raises(ConfigError, match=r"install mesos-actor 0\.11"):
+        end_tasks(tmp_path)
+    assert [path.name for path in tmp_path.iterdir()] == [RELEASE_FILE]
 
 
 @pytest.mark.parametrize(

@@ -194,7 +194,8 @@ class Site(ClusterProcesses):
         before = read_files()
         ended = host.attempt(*self.old.program, "start", "--config", str(host.config))
         assert ended.returncode and f"install mesos-actor {NEXT}" in ended.stderr, ended
-        assert read_files() == before
+        changes = read_files().items() ^ before.items()
+        assert not changes, changes
 
     def play(self) -> None:
         image = CachedImage()

@@ -29,7 +29,7 @@ def check_release(directory: Path) -> Release | None:
     path = directory / RELEASE_FILE
     try:
         found = releases.parse_release(path.read_text(errors="replace"))
-    except FileNotFoundError:
+    except (FileNotFoundError, NotADirectoryError):
         return None
 
     if found < releases.FIRST_ROLLING:

@@ -169,8 +169,11 @@ def test_a_slow_file_holds_up_no_other_task(tmp_path: Path, monkeypatch: pytest.
     write(tmp_path / "sandboxes/job/task/stdout")
     monkeypatch.setattr(os, "fsync", fsync)
 
+    earlier_threads = set(threading.enumerate())
     answer = first_answer(tmp_path, SyncFiles(1, JOB, ContainerId("large")), SyncFiles(2, JOB, TASK))
     is_written.set()
+    for thread in set(threading.enumerate()) - earlier_threads:  # or the next test would count its remaining syncs
+        thread.join(PATIENCE_S)
 
     assert answer == FilesSynced(2, TASK)
 

@@ -37,6 +37,7 @@ SMALL_BOUNDS = {
     "actors.leader_state.event_journal.MAX_EVENTS": 10,
     "actors.leader_state.registry_client.COLLECT_INTERVAL_US": 60 * SECOND_US,
     "actors.leader_term.COLLECT_INTERVAL_US": 60 * SECOND_US,
+    "actors.scheduling.matching.MAX_UNUSED": 0,
     "actors.scheduling.queue.usage.MAX_AVERAGES": 10,
     "features.history.accountant.DAY_US": 10 * SECOND_US,
     "features.history.usage.DAY_US": 10 * SECOND_US,

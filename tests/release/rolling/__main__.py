@@ -5,7 +5,8 @@
 Three masters and three agents go there, back, and there again, and the leader is killed once. The upgrade is then
 finished while one host still lags. Needs root and etcd.
 
-With --cgroups the tasks are confined containers in the slow machine of scripts/vm: one master and one agent, one way.
+With --cgroups the tasks are confined containers under user-mode Linux: one master and one agent, one way, and no image,
+whose layers that kernel cannot mount. Under QEMU without KVM, this work had not all begun after 25 minutes.
 """
 
 from __future__ import annotations
@@ -200,11 +201,10 @@ class Site(ClusterProcesses):
     def play(self) -> None:
         image = CachedImage()
         self.form()
-        # The emulated machine would take too long to unpack a Python, so there only commands run in the image.
         older = self.old.installation.resolve()
-        with image.serve() if self.has_cgroups else image.serve(pack_python(older)):
+        with contextlib.nullcontext() if self.has_cgroups else image.serve(pack_python(older)):
             options = {"python": f"{older}/bin/python"} if self.has_cgroups else {"container": {"image": image.name}}
-            self.work.start([agent.name for agent in self.agents], image.name, options)
+            self.work.start([agent.name for agent in self.agents], "" if self.has_cgroups else image.name, options)
             self.check_new_client_refused()
             self.say("the work runs")
             if not self.has_cgroups:
@@ -255,7 +255,9 @@ def main() -> int:
         install_releases(releases)
     if options.cgroups and not os.environ.get("MESOS_ACTOR_IN_VM"):
         inside = ["python", "-m", "tests.release.rolling", "--cgroups", "--releases", str(releases)]
-        return subprocess.call([ROOT / "scripts/vm", "--timeout", "7200", "--memory", "4096", "--", *inside])
+        return subprocess.call(
+            [ROOT / "scripts/vm", "--user-mode", "--timeout", "1800", "--memory", "4096", "--", *inside]
+        )
     rehearse(releases, has_cgroups=options.cgroups)
     return 0
 

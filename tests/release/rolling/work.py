@@ -85,7 +85,8 @@ class Work:
         arguments = (str(PATIENCE_S), str(self.stop_file), json.dumps(worker_options), *hosts)
         self._spawn("program", laptop.program[0], "-m", "laptop", *arguments)
         line = 'cd "$MESOS_SANDBOX"; mkfifo go; echo begun; cat go'
-        self._spawn("run", *laptop.command("run", "--name", "waiting", "--image", image, *SMALL, "--", line))
+        in_image = ("--image", image) if image else ()
+        self._spawn("run", *laptop.command("run", "--name", "waiting", *in_image, *SMALL, "--", line))
 
         store = tomllib.loads((ROOT / "examples/etcd/etcd.toml").read_text())
         self.apply(store | {"instances": len(hosts), "min_instances": len(hosts) - 1})

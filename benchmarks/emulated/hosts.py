@@ -96,8 +96,8 @@ async def serve(numbers: range, token: Token, ledger: TextIO) -> None:
             agents += await asyncio.gather(*(start_host(number, token, invited, ledger) for number in part))
 
     while line := await asyncio.to_thread(sys.stdin.readline):
-        registrations = (agent.registration for agent in agents)
-        print(sum(one.connected and one.term >= int(line) for one in registrations), flush=True)
+        terms = [agent.registration.term for agent in agents if agent.registration.connected]
+        print(sum(term >= int(line) for term in terms), flush=True)
     os._exit(0)  # as in a power cut: thousands of orderly ends would take long
 
 

@@ -187,7 +187,8 @@ def wishes(sim: SimCluster, roles: int, shapes: int, shape: str) -> None:
 
 
 def test_costly_searches_for_gangs_rest_and_shut_out_nobody() -> None:
-    core, shape = build(["cpus:4;mem:400"] * 1_100, ["first", "second", "third"]), Resources.of(cpus=1)
+    core = build(["cpus:4;mem:400"] * 1_100, ["first", "second", "third"])
+    shape = Resources.of(cpus=1)
     for name in ("first", "second"):
         core.set_demand(FrameworkId(name), [Demand(Role(name), Resources.of(cpus=3), 1_101, gang=True)])
     core.set_demand(FrameworkId("third"), [Demand(Role("third"), shape, 2, gang=True)])

@@ -25,7 +25,7 @@ from timeit import timeit
 from typing import NamedTuple
 
 from benchmarks.measuring import quiet
-from benchmarks.peers.contestants import TRUE, MesosActor
+from benchmarks.peers.contestants import SHORT_TASK, MesosActor
 
 ROOT = Path(__file__).resolve().parents[1]
 TOLERANCE, MIN_ROUNDS = 0.03, 5
@@ -141,7 +141,8 @@ class Version(MesosActor):
             case "run":
                 return timeit(self.run, number=1)
             case "run-array":
-                return ARRAY_TASKS / timeit(lambda: self._cli("run", "--instances", ARRAY_TASKS, "--", TRUE), number=1)
+                arguments = ("run", "--instances", ARRAY_TASKS, "--", *SHORT_TASK)
+                return ARRAY_TASKS / timeit(lambda: self._cli(*arguments), number=1)
             case "submit-array":
                 return ARRAY_TASKS / timeit(lambda: self.array(ARRAY_TASKS), number=1)
             case _:

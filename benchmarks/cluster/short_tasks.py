@@ -23,10 +23,8 @@ import psutil
 
 from benchmarks.compare import ROOT, SLOTS, Version, unpack
 from benchmarks.measuring import quiet
+from benchmarks.peers.contestants import SHORT_SCRIPT, SHORT_TASK
 
-SCRIPT = "echo a line; echo 1 > result.txt"
-TASK = ("/bin/sh", "-c", SCRIPT)
-"""A task without output would spare the agent the syncs that make a result safe."""
 ROWS = {
     "xargs": 1.0,
     "operator": 1.0,
@@ -102,13 +100,15 @@ class Lab(Version):
     def _run_row(self, row: str, count: int, output: str) -> None:
         match row:
             case "xargs":
-                self._call("env", "-C", Path(output).parent, "xargs", f"-P{SLOTS}", "-n1", *TASK, stdin="x\n" * count)
+                self._call(
+                    "env", "-C", Path(output).parent, "xargs", f"-P{SLOTS}", "-n1", *SHORT_TASK, stdin="x\n" * count
+                )
             case "each":
-                self._run_batch("--each", "--", *TASK, "{}", ":::", *range(count))
+                self._run_batch("--each", "--", *SHORT_TASK, "{}", ":::", *range(count))
             case "files":
-                self._run_batch("--instances", count, "--stdout", output, "--", *TASK)
+                self._run_batch("--instances", count, "--stdout", output, "--", *SHORT_TASK)
             case "max-running":
-                self._run_batch("--instances", count, "--max-running", SLOTS, "--", *TASK)
+                self._run_batch("--instances", count, "--max-running", SLOTS, "--", *SHORT_TASK)
             case "failing":
                 self._run_with_failures(count)
             case "sbatch":
@@ -116,13 +116,13 @@ class Lab(Version):
                 self._call(self.directory / "bin/sbatch", *options, stdin="#!/bin/sh\necho a line\n")
             case "run":
                 for _ in range(count):
-                    self._cli("run", "--role", self._role, "--", *TASK)
+                    self._cli("run", "--role", self._role, "--", *SHORT_TASK)
             case "graph":
                 self._run_graph([_two_of_layer_before(index) for index in range(count)])
             case "chain":
                 self._run_graph([[], *([index] for index in range(count - 1))])
             case _:
-                self._run_batch("--instances", count, "--", *TASK)
+                self._run_batch("--instances", count, "--", *SHORT_TASK)
 
     def _submit(self, *arguments: object) -> str:
         return self._cli("submit", "--role", self._role, *arguments)
@@ -131,13 +131,13 @@ class Lab(Version):
         self._cli("wait", self._submit(*arguments))
 
     def _run_with_failures(self, count: int) -> None:
-        every_tenth_fails = f"{SCRIPT}; exit $((MESOS_ACTOR_INDEX % 10 == 9))"
+        every_tenth_fails = f"{SHORT_SCRIPT}; exit $((MESOS_ACTOR_INDEX % 10 == 9))"
         job = self._submit("--instances", count, "--max-failures", count, "--shell", "--", every_tenth_fails)
         self._call("sh", "-c", '"$0" wait "$1" || [ $? = 1 ]', self.program, job)
 
     def _run_graph(self, graph: list[list[int]]) -> None:
         tasks = [
-            {"name": f"t{index}", "command": TASK, "after": [f"t{other}" for other in awaited]}
+            {"name": f"t{index}", "command": SHORT_TASK, "after": [f"t{other}" for other in awaited]}
             for index, awaited in enumerate(graph)
         ]
         file = self._file("graph.json", json.dumps({"name": "graph", "role": self._role, "task": tasks}))

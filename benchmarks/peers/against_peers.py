@@ -80,10 +80,10 @@ ROWS = {
     "status": Row("`status`, ms", "status"),
     "jobs": Row("`jobs`, ms", "jobs"),
     "tasks": Row("`tasks`, ms", "tasks"),
-    "array": Row("{:,} `true` on 2 slots, a second", "array", 2, 2_000),
+    "array": Row("{:,} short tasks on 2 slots, a second", "array", 2, 2_000),
     "graph": Row("a graph of {:,} tasks, a second", "graph", 2, 1_000, layers),
     "chain": Row("a chain of {:,} tasks, a second", "graph", 2, 200, chain),
-    "wide": Row("{:,} `true` on 64 slots, a second", "array", 64, 20_000),
+    "wide": Row("{:,} short tasks on 64 slots, a second", "array", 64, 20_000),
     "memory": Row("memory for each further running task, MiB", "hold", 2 * HELD_TASKS),
     "idle": Row("three idle masters, % of a core", "start_three", THREE_MASTERS),
 }

@@ -2,7 +2,8 @@
 
 A class has a method for each thing that its system can do: `start`, `start_three`, `status`, `jobs`, `tasks`, `submit`,
 `run`, `array`, `graph` and `hold`. `submit` returns a function that waits for the job; `run`, `array` and `graph` wait
-themselves. `hold` starts so many tasks that sleep, each as a job of its own.
+themselves. The tasks of `array` are `SHORT_TASK`, and others only run `true`. `hold` starts
+so many tasks that sleep, each as a job of its own.
 """
 
 from __future__ import annotations
@@ -23,6 +24,9 @@ from benchmarks.peers.real_slurm import real_slurm
 from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, free_ports
 
 TRUE = "/bin/true"
+SHORT_SCRIPT = "echo a line; echo 1 > result-$$.txt"
+SHORT_TASK = ("/bin/sh", "-c", SHORT_SCRIPT)
+"""A task without output would spare each system the work of keeping a result."""
 SLEEP = ("/bin/sleep", "3600")
 LIMIT_S = 300
 """For one command, or one wait."""
@@ -142,7 +146,7 @@ class MesosActor(Contestant):
         self._cli("run", "--", TRUE)
 
     def array(self, count: int) -> None:
-        self._cli("wait", self._cli("submit", "--instances", count, "--", TRUE))
+        self._cli("wait", self._cli("submit", "--instances", count, "--", *SHORT_TASK))
 
     def hold(self, count: int) -> None:
         for _ in range(count):
@@ -259,7 +263,7 @@ class Nomad(Contestant):
         self.submit()()
 
     def array(self, count: int) -> None:
-        self.submit(count)()
+        self.submit(count, SHORT_TASK)()
 
 
 class Slurm(Contestant):
@@ -292,7 +296,7 @@ class Slurm(Contestant):
         self._call("srun", TRUE)
 
     def array(self, count: int) -> None:
-        self._sbatch(f"--array=1-{count}")
+        self._call("sbatch", f"--array=1-{count}", "--wrap", SHORT_SCRIPT)
         self._wait()
 
     def graph(self, graph: Graph) -> None:
@@ -311,8 +315,9 @@ client = LocalCluster(sys.argv[2] + "/server", WorkerConfig(cores=int(sys.argv[1
 open("ready", "w").close()
 while True:
     job, tasks = Job(), []
-    for on in json.load(open("orders")):
-        tasks.append(job.program(["/bin/true"], stdout=None, stderr=None, deps=[tasks[m] for m in on]))
+    command, options, graph = json.load(open("orders"))
+    for on in graph:
+        tasks.append(job.program(command, deps=[tasks[m] for m in on], **options))
     job.program(["/bin/sh", "-c", "echo > ended"], stdout=None, stderr=None, deps=tasks, cwd=sys.argv[2])
     client.submit(job)
 """
@@ -320,7 +325,7 @@ while True:
 
 class HyperQueue(Contestant):
     note = (
-        "its wheel has neither the `hq` command nor the journal, so a running program submits, and nothing is kept; "
+        "its wheel has neither the `hq` command nor the journal, so a running program submits, and no state is kept; "
         "its `wait` polls once a second, so a last task reports the end instead"
     )
     max_tasks: ClassVar = {"wide": 3_000}
@@ -332,10 +337,13 @@ class HyperQueue(Contestant):
         self._until((self.directory / "ready").exists)
 
     def array(self, count: int) -> None:
-        self.graph([[]] * count)
+        self._submit(SHORT_TASK, {"cwd": str(self.directory)}, [[]] * count)
 
     def graph(self, graph: Graph) -> None:
-        self._call("sh", "-c", "cat > orders && cat ended", stdin=json.dumps(graph))
+        self._submit((TRUE,), {"stdout": None, "stderr": None}, graph)
+
+    def _submit(self, command: tuple[str, ...], options: dict[str, str | None], graph: Graph) -> None:
+        self._call("sh", "-c", "cat > orders && cat ended", stdin=json.dumps([command, options, graph]))
 
 
 class Parallel(Contestant):
@@ -343,20 +351,20 @@ class Parallel(Contestant):
     max_tasks: ClassVar = {"array": 1_000, "wide": 1_000}
 
     def run(self) -> None:
-        self.array(1)
+        self._call(self.program, "--joblog", "joblog", TRUE, stdin="x\n")
 
     def array(self, count: int) -> None:
-        self._call(self.program, "--joblog", "joblog", "-j", self.slots, TRUE, stdin="x\n" * count)
+        self._call(self.program, "--joblog", "joblog", "-j", self.slots, "-N0", SHORT_SCRIPT, stdin="x\n" * count)
 
 
 class Xargs(Contestant):
     note = "only starts the processes"
 
     def run(self) -> None:
-        self.array(1)
+        self._call(self.program, TRUE, stdin="x\n")
 
     def array(self, count: int) -> None:
-        self._call(self.program, "-n1", "-P", self.slots, TRUE, stdin="x\n" * count)
+        self._call(self.program, "-n1", "-P", self.slots, *SHORT_TASK, stdin="x\n" * count)
 
 
 class Make(Contestant):

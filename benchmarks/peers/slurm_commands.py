@@ -3,9 +3,9 @@
     python -m benchmarks.peers.against_peers --install    # once
     python -m benchmarks.peers.slurm_commands [--tasks 1000] [--waiting 10000] [--rounds 3]
 
-An array of `true` runs on two CPUs, with its output discarded. Ours is timed to the end of `sbatch --wait`. Slurm's is
-timed until `squeue` is empty, because its `--wait` looks only after pauses of up to 32 s. Figures are medians of
-alternating rounds. The targets: at least 5 times Slurm's rate, and at most 2 times as long as `status`.
+An array runs on two CPUs. Each task prints a line and writes a file. Our array is timed to the end of `sbatch --wait`.
+Slurm's is timed until `squeue` is empty, because its `--wait` looks only after pauses of up to 32 s. Figures are
+medians of alternating rounds. The targets: at least 5 times Slurm's rate, and at most 2 times as long as `status`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from pathlib import Path
 from benchmarks.measuring import quiet
 from benchmarks.peers.against_peers import REPEATS, command_ms
 from benchmarks.peers.calls_against_peers import PEERS
-from benchmarks.peers.contestants import TRUE, MesosActor, Slurm
+from benchmarks.peers.contestants import SHORT_SCRIPT, MesosActor, Slurm
 from benchmarks.peers.real_slurm import find_slurm
 
 CPUS = 2
@@ -37,14 +37,14 @@ class SlurmCommands(MesosActor):
         self._cli("slurm", "install", "bin")
 
     def _sbatch(self, count: int, *options: str) -> None:
-        self._call(self.directory / "bin/sbatch", "--output=/dev/null", f"--array=1-{count}", *options)
+        self._call(self.directory / "bin/sbatch", f"--array=1-{count}", *options)
 
     def array(self, count: int) -> None:
-        self._sbatch(count, "--wait", "--wrap", TRUE)
+        self._sbatch(count, "--wait", "--wrap", SHORT_SCRIPT)
 
     def fill(self, waiting: int) -> None:
         """Return when all CPUs are taken, and `waiting` more tasks wait for them."""
-        self._sbatch(CPUS + waiting, "--wrap", "sleep 3600")
+        self._sbatch(CPUS + waiting, "--output=/dev/null", "--wrap", "sleep 3600")
         self._until(lambda: self._squeue("-h", "-r", "-t", "R").count("\n") + 1 == CPUS, 0.1)
 
     def _squeue(self, *options: str) -> str:

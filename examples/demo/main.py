@@ -2,7 +2,8 @@
 
 Three masters and three agents are started with `mesos-actor start`, as on six hosts (here they share a file system).
 A sweep, a service, a batch, a scheduler written for Apache Mesos, a Slurm script and a Python program use them. Part of
-the sweep fails and is rerun, an update fails, the leading master is killed, and two users compete for room.
+the sweep fails and is rerun, an update fails, and the leading master is killed. The README's scheduler gets its share
+beside another user's sweep, and then the simulator finds that scheduler's mistake.
 The exit status is 0 only if all results are right.
 """
 
@@ -14,6 +15,7 @@ import contextlib
 import json
 import math
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -38,6 +40,8 @@ RATES = ("0.01", "0.03", "0.1", "0.3", "3", "10")
 CHUNKS = 60
 AGENTS = 3
 AGENT_CPUS = 4
+FAIR_CPUS = AGENTS * AGENT_CPUS // 2
+"""Of each of two users."""
 MASTERS = 3
 COMMAND_LIMIT_S = 300
 SAMPLE_S = 0.2
@@ -102,6 +106,7 @@ class Tour:
         self.style = Style.of(sys.stdout)
         shutil.copytree(HERE, self.home, dirs_exist_ok=True)
         shutil.copy(HERE.parent / "mesos" / "pymesos_scheduler.py", self.home)
+        write_readme_programs(self.home)
 
     def chapter(self, title: str) -> None:
         print(f"\n\n{self.style.paint(f'== {title}', BOLD)}", flush=True)
@@ -188,19 +193,35 @@ class Tour:
         return Counter(states[-1] for states in json.loads(told))
 
     def share_between_users(self) -> None:
-        self.chapter("Alice fills the cluster, and Bob still gets his share")
+        self.chapter("Alice's sweep fills the cluster, and Bob's own scheduler still gets its share")
         for name in ("alice", "bob"):
             self.type(f"$(mesos-actor invite user {name}) --key-dir {name}")
 
         self.type("mesos-actor submit --key-dir alice --name alices --time-limit 1m --instances 1000 -- sleep 2")
         self.cluster.until(lambda: self.count_cpus("alice") >= 2 * AGENT_CPUS)
-        self.type("mesos-actor submit --key-dir bob --name bobs --time-limit 1m --instances 25 -- sleep 2")
-        self.cluster.until(lambda: self.count_cpus("bob") >= AGENT_CPUS)
-        self.type("mesos-actor shares")
+        say("\nAlice's cpus come free one at a time. Each of Bob's tasks needs two, and he has told nobody so.")
+        self.type("sed -n '/^class/,/decline/p' frames.py")
+        with ThreadPoolExecutor(1) as beside:
+            frames = beside.submit(self.type, "MESOS_ACTOR_KEY_DIR=bob python3 frames.py")
+            most_cpus = 0.0
+            while most_cpus < FAIR_CPUS and not frames.done():
+                most_cpus = max(most_cpus, self.count_cpus("bob"))
+                time.sleep(SAMPLE_S)
+            self.type("mesos-actor shares")
+            frames.result()
 
-        self.type("mesos-actor wait --key-dir bob bobs && mesos-actor why --key-dir alice alices")
-        check(self.count_cpus("alice") > 0, "Bob's batch has finished while Alice's, which came first, goes on")
+        check(most_cpus >= FAIR_CPUS, f"Bob has held {most_cpus:g} cpus, and his fair share is {FAIR_CPUS}")
+        check(self.count_cpus("alice") > 0, "Bob's tasks have finished while Alice's sweep, which came first, goes on")
         self.type("mesos-actor cancel --key-dir alice alices")
+
+    def find_a_mistake(self) -> None:
+        self.chapter("Bob's scheduler has a mistake, and the simulator finds it")
+        self.type("sed -n '/^@settings/,$p' test_frames.py")
+        self.type("pytest --hypothesis-seed 1 test_frames.py >test.log", status=1)
+        self.type("cat .sim-failures/*.txt")
+
+        (report,) = self.home.glob(".sim-failures/*.txt")
+        check("UNREACHABLE" in report.read_text(), "the report names the tasks that the scheduler never replaces")
 
     def count_cpus(self, user: str) -> float:
         shares = json.loads(self.output("mesos-actor", "shares", "--json"))
@@ -218,6 +239,13 @@ class Tour:
     def look_back(self) -> None:
         self.chapter("All of it was jobs of one cluster")
         self.type("mesos-actor cancel web && mesos-actor jobs")
+
+
+def write_readme_programs(directory: Path) -> None:
+    """Save each of the README's programs under the name in its first line."""
+    readme = (HERE.parents[1] / "README.md").read_text()
+    for name, text in re.findall(r"```python\n# (\S+)\n(.*?)```", readme, re.DOTALL):
+        (directory / name).write_text(text)
 
 
 def write_chunks(directory: Path) -> list[str]:
@@ -271,6 +299,7 @@ def show(cluster: LocalCluster, clients: str, page: bool) -> None:
             tour.update_a_service()
             tour.share_and_fail_over()
             tour.share_between_users()
+            tour.find_a_mistake()
             tour.run_a_slurm_script()
             tour.run_python()
             tour.look_back()

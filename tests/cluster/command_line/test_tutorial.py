@@ -1,4 +1,4 @@
-"""The tutorial works as it is printed, and so do the README's examples and the first program of the guide to
+"""The tutorial works as it is printed, and so do the README's service and the first program of the guide to
 schedulers. Under root, an invited member of a team types them."""
 
 from __future__ import annotations
@@ -17,8 +17,7 @@ from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 
 ROOT = Path(__file__).resolve().parents[3]
 TUTORIAL = (ROOT / "docs/start/tutorial.md").read_text()
-PROGRAMS = {"README.md": "[1, 1, 4, 27, 256]", "docs/python/schedulers.md": "hello FINISHED"}
-"""Page -> what its first program prints."""
+FIRST_SCHEDULER = (ROOT / "docs/python/schedulers.md").read_text().split("```python")[1].split("```")[0]
 
 
 def python(cluster: Cluster, *arguments: str) -> str:
@@ -47,11 +46,8 @@ def once_reported(cluster: Cluster, arguments: list[str], shown: str) -> str:
 
 
 def follow_the_readme(cluster: Cluster) -> None:
-    """Run its command, apply its service, and remove that again."""
+    """Apply its service, and remove that again."""
     readme = (ROOT / "README.md").read_text()
-    ((line, shown),) = re.findall(r"^\$ mesos-actor (run .*)\n(.*\n)", readme, re.MULTILINE)
-    assert cluster.ok(*shlex.split(line, comments=True)) == shown
-
     (service,) = re.findall(r"```toml\n(.*?)```", readme, re.DOTALL)
     job = cluster.apply(cluster.write_file("readme.toml", service))
     until(lambda: len(cluster.rows("tasks", framework_id=job, state="RUNNING")) == 3, "its copies run")
@@ -72,8 +68,7 @@ def test_each_command_prints_what_the_page_shows(bare: Cluster) -> None:
         if program == "python3":
             printed = python(bare, command)
             assert printed == shown
-            for page, expected in PROGRAMS.items():
-                assert expected in python(bare, "-c", (ROOT / page).read_text().split("```python")[1].split("```")[0])
+            assert "hello FINISHED" in python(bare, "-c", FIRST_SCHEDULER)
         elif command == "start":
             options = ("--port", "0", "--hostname", "laptop", "--resources", f"cpus:2;mem:2048;ports:[{ports}]")
             started = bare.start("cluster", *options, *work_dir)

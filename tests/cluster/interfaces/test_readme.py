@@ -1,0 +1,59 @@
+"""The README's scheduler runs on a real cluster, and the README's test finds that scheduler's mistake."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.members import become_member
+from tests.cluster.real_cluster import LIMIT_S, Cluster
+
+README = (Path(__file__).resolve().parents[3] / "README.md").read_text()
+PROGRAMS: dict[str, str] = dict(re.findall(r"```python\n# (\S+)\n(.*?)```", README, re.DOTALL))
+"""The text of each file, by its name."""
+REACHABLE_TASKS = 'sum(task.state != "UNREACHABLE" for task in self.tasks.values())'
+
+
+def run_the_test(directory: Path, scheduler: str) -> subprocess.CompletedProcess[str]:
+    (directory / "frames.py").write_text(scheduler)
+    (directory / "test_frames.py").write_text(PROGRAMS["test_frames.py"])
+    command = [sys.executable, "-m", "pytest", "--hypothesis-seed=1"]
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=10 * LIMIT_S)
+
+
+def without_numbers(text: str) -> str:
+    """Which tasks and hosts are hit, and when, differs between the versions of hypothesis."""
+    return re.sub(r"(frame-\d+(, )?)+|\d[\d.]*", "N", text)
+
+
+@pytest.mark.readme
+def test_the_scheduler_runs_its_tasks_for_a_member(bare: Cluster) -> None:
+    bare.start_master()
+    bare.start_agent(resources="cpus:24;mem:2048")
+    become_member(bare)
+
+    command = [sys.executable, bare.write_file("frames.py", PROGRAMS["frames.py"])]
+    printed = subprocess.check_output(command, env=bare.environment(), text=True, timeout=2 * LIMIT_S)
+
+    assert printed == "12 frames\n"
+
+
+def test_the_test_prints_the_report_that_is_shown(tmp_path: Path) -> None:
+    (shown,) = re.findall(r"```text\n(.*?)```", README, re.DOTALL)
+
+    ended = run_the_test(tmp_path, PROGRAMS["frames.py"])
+
+    assert ended.returncode == 1, ended
+    assert without_numbers(shown) in without_numbers(ended.stdout)
+
+
+def test_the_test_passes_once_the_mistake_is_mended(tmp_path: Path) -> None:
+    mended = PROGRAMS["frames.py"].replace("len(self.tasks)", REACHABLE_TASKS)
+
+    ended = run_the_test(tmp_path, mended)
+
+    assert ended.returncode == 0, ended.stdout

@@ -5,12 +5,16 @@ that it has seen, and a bit for each of them. A host's arrival costs nothing unt
 
 A hundred patterns on thousands of hosts take seconds. So whoever examines all hosts calls `check` first, pays for that
 work from its own budget, and puts its question off if the checks are not complete.
+
+The table is bounded, so many questions at once can push each other's checks out before any is complete. Therefore one
+unfinished question is **favoured**: its checks stay for as long as it is asked again, and then another has its turn.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import reduce
+from itertools import chain
 from operator import and_, or_
 from typing import Protocol, TypeVar
 
@@ -53,6 +57,9 @@ class MatchingHosts:
         self._numbers: dict[str, int] = {}
         self._verdicts: dict[Constraint, _Verdicts] = {}
         self._max_constraints = MAX_UNUSED
+        self._favoured: tuple[Constraint, ...] = ()
+        self._was_favoured_asked = False
+        """Whether the favoured question was asked since the table last dropped constraints."""
         self.work = 0
         """The work of all checks so far."""
 
@@ -81,13 +88,27 @@ class MatchingHosts:
 
     def check(self, constraints: Iterable[Constraint]) -> bool:
         """Go on checking the hosts against these constraints. Returns whether all hosts have been checked."""
+        question = tuple(constraints)
         if len(self._verdicts) > self._max_constraints:
-            kept = (used for list_used in self._lists_of_used for used in list_used())
-            self._verdicts = {used: self._verdicts[used] for used in kept if used in self._verdicts}
-            self._max_constraints = 2 * len(self._verdicts) + MAX_UNUSED
+            self._drop_unused(question)
 
         max_work = self.work + WORK_PER_CHECK
-        return all(self._check_one(constraint, max_work) for constraint in constraints)
+        is_complete = all(self._check_one(constraint, max_work) for constraint in question)
+
+        if not self._favoured or question == self._favoured:
+            self._favoured = () if is_complete else question
+            self._was_favoured_asked = True
+        return is_complete
+
+    def _drop_unused(self, question: Sequence[Constraint]) -> None:
+        if not self._was_favoured_asked:  # its asker has left
+            self._favoured = ()
+        self._was_favoured_asked = False
+
+        of_jobs = (used for list_used in self._lists_of_used for used in list_used())
+        kept = chain(of_jobs, self._favoured, question)
+        self._verdicts = {used: self._verdicts[used] for used in kept if used in self._verdicts}
+        self._max_constraints = 2 * len(self._verdicts) + MAX_UNUSED
 
     def _check_one(self, constraint: Constraint, max_work: int) -> bool:
         verdicts = self._verdicts.setdefault(constraint, _Verdicts())

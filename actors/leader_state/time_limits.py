@@ -16,7 +16,7 @@ The rules, in which 0 means for ever:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -25,10 +25,11 @@ from ...protocol.ids import AgentId, Role, is_sidecar
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit
 from ...protocol.messages.values import AgentInfo, Demand, Offer, Task
+from ...protocol.resources.bundle import Resources
 from ...protocol.validation.quotas import lineage
 from ...protocol.validation.time_limits import FREE_GRACE_MS, TaskSize, exceeds, excess_text, shortest, task_size
 from ..constraints import Constraint, parse_constraint
-from ..scheduling import MatchingHosts, Peers, Request
+from ..scheduling import MatchingHosts, Misfit, Peers, Request
 from .entries import AgentEntry, FrameworkEntry, TimeVerdict
 
 MAX_COMPARED = 5_000
@@ -83,6 +84,46 @@ class HostLimits(NamedTuple):
         return replace(task, max_completion_ms=shortest((default_ms, self.strictest.max_ms)))
 
 
+class _HostMisfits(NamedTuple):
+    """The needs that a host with this description cannot meet, each as one bit."""
+
+    info: AgentInfo
+    total: Resources
+    bits: int
+
+
+class _Misfits:
+    """Which hosts cannot hold which tasks. Most comparisons end that way, and stay true when other hosts come and go.
+
+    So a postponed verdict comes to an end although a pool changes the hosts more often than the verdict takes.
+    """
+
+    def __init__(self) -> None:
+        self._numbers: dict[Needs, int] = {}
+        self._hosts: dict[AgentId, _HostMisfits] = {}
+
+    def bit_of(self, needs: Needs) -> int:
+        if len(self._numbers) >= MAX_KEPT and needs not in self._numbers:
+            self.clear()
+        return 1 << self._numbers.setdefault(needs, len(self._numbers))
+
+    def bits_on(self, host: AgentEntry) -> int:
+        known = self._hosts.get(host.agent_id)
+        if known is None or known.info is not host.info or known.total is not host.total:
+            return 0
+        return known.bits
+
+    def add(self, host: AgentEntry, bit: int) -> None:
+        self._hosts[host.agent_id] = _HostMisfits(host.info, host.total, self.bits_on(host) | bit)
+
+    def keep_only(self, agent_ids: Container[AgentId]) -> None:
+        self._hosts = {agent_id: known for agent_id, known in self._hosts.items() if agent_id in agent_ids}
+
+    def clear(self) -> None:
+        self._numbers.clear()
+        self._hosts.clear()
+
+
 class TimeLimitTable:
     """The limits of one term. `agents` is the master's table of them."""
 
@@ -97,6 +138,7 @@ class TimeLimitTable:
         self._matching = matching
         self._compared = 0
         self._rooms: dict[Needs, dict[str, int]] = {}
+        self._misfits = _Misfits()
 
     def load(self, limits: Sequence[TimeLimit]) -> None:
         """Replace all limits."""
@@ -111,6 +153,8 @@ class TimeLimitTable:
         self._has_changed = False
         if not has_changed or len(self._rooms) > MAX_KEPT:
             self._rooms.clear()
+        if not has_changed:
+            self._misfits.clear()
         return has_changed
 
     def _index_hosts(self) -> None:
@@ -120,6 +164,7 @@ class TimeLimitTable:
             self._known_hosts = hosts
             self._has_changed = True
             self._rooms.clear()
+            self._misfits.keep_only(self._agents)
             self._hosts = {}
             for agent in agents:
                 self._hosts.setdefault(_membership_of(agent.info), []).append(agent)
@@ -215,10 +260,18 @@ class TimeLimitTable:
         request = Request.of(needs.demand())
         checked = request.without_conditions()
         peers = Peers(request)
+        bit = self._misfits.bit_of(needs)
         room = 0
         for host in self._matching.select(hosts, request.conditions):
+            if self._misfits.bits_on(host) & bit:
+                continue
+
             self._compared += 1
-            room += host.fit_when_empty(checked, peers).count
+            result = host.fit_when_empty(checked, peers)
+            if not result.count and result.reason is not Misfit.RELATION:  # a relation depends on the other hosts
+                self._misfits.add(host, bit)
+
+            room += result.count
             if room >= needs.together:
                 return needs.together
         return room

@@ -269,6 +269,21 @@ def test_a_job_with_more_small_demands_than_one_budget_covers_starts(monkeypatch
     assert limits_by_host(sim, job) == {0: 0}
 
 
+def test_a_postponed_job_starts_although_hosts_keep_joining(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(time_limits, "MAX_COMPARED", 45)
+    sim = partitioned(*SHORT)
+    for _ in range(20):
+        sim.add_agent("cpus:1;mem:64", {"partition": "small"})
+    sim.run(3)
+
+    job = submit(sim, "batch", batch(*({"mem": 512 + number} for number in range(8))))
+    for _ in range(12):
+        sim.add_agent("cpus:1;mem:64", {"partition": "small"})
+        sim.run(0.8)
+
+    assert rows(sim, "tasks", framework_id=job, state="RUNNING")
+
+
 def test_a_job_that_declares_fewer_tasks_is_not_postponed_again(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = partitioned(*SHORT)
     job = submit(sim, "batch", batch({"instances": 4, "command": ["sleep", "20"]}))

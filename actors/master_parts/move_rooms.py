@@ -15,7 +15,7 @@ from ...protocol.messages.operations import MovedRoom, VolumeMove
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Resource, Resources, port_resources, total
 from ..leader_state.cluster_state import ClusterState
-from ..leader_state.entries import AgentEntry, TaskEntry
+from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..task_ports import port_owner
 
 
@@ -33,28 +33,34 @@ def rooms_of(cluster: ClusterState, tasks: Iterable[TaskEntry], fixed_ports: ran
 
 def ports_on_target(cluster: ClusterState, target: AgentEntry, volume: Resource) -> tuple[ranges.Ranges, ranges.Ranges]:
     """Of the ports that were picked for the volume's copy, return those that are free on the target, and the others."""
-    for service in (cluster.frameworks[framework_id] for framework_id in sorted(cluster.services)):
-        name, _, index = volume.volume_id.rpartition(".")
-        if service.identities is None or volume.role not in service.info.roles:
-            continue
-        if not name.startswith(f"{service.info.name}."):
-            continue
+    service = _find_owner(cluster, volume)
+    if service is None or service.identities is None:
+        return (), ()
 
-        own: set[int] = set()
-        free = target.total.without(cluster.in_use(target)).for_role(volume.role).ranges("ports")
-        for keeping in cluster.scheduling.state.kept.on(target.agent_id).values():
-            free = ranges.subtract(free, keeping.wanted().ranges("ports"))
-        for identity in (*service.identities.members, *service.identities.scaled_away):
-            if str(identity.index) == index:
-                own = {port.number for port in identity.picked} & {port.number for port in identity.ports}
-            elif identity.agent_id == target.agent_id:
-                free = ranges.subtract(free, port_resources(identity.port_numbers()).ranges("ports"))
+    _, _, index = volume.volume_id.rpartition(".")
+    own: set[int] = set()
+    free = target.total.without(cluster.in_use(target)).for_role(volume.role).ranges("ports")
+    for keeping in cluster.scheduling.state.kept.on(target.agent_id).values():
+        free = ranges.subtract(free, keeping.wanted().ranges("ports"))
+    for identity in (*service.identities.members, *service.identities.scaled_away):
+        if str(identity.index) == index:
+            own = {port.number for port in identity.picked} & {port.number for port in identity.ports}
+        elif identity.agent_id == target.agent_id:
+            free = ranges.subtract(free, port_resources(identity.port_numbers()).ranges("ports"))
 
-        closed = cluster.scheduling.state.hosts[target.agent_id].closed_ports(port_owner(service.info))
-        wanted = port_resources(own).ranges("ports")
-        lost = ranges.subtract(wanted, ranges.subtract(free, closed))
-        return ranges.subtract(wanted, lost), lost
-    return (), ()
+    closed = cluster.scheduling.state.hosts[target.agent_id].closed_ports(port_owner(service.info))
+    wanted = port_resources(own).ranges("ports")
+    lost = ranges.subtract(wanted, ranges.subtract(free, closed))
+    return ranges.subtract(wanted, lost), lost
+
+
+def _find_owner(cluster: ClusterState, volume: Resource) -> FrameworkEntry | None:
+    """A volume's id is `SERVICE.NAME.INDEX`. A service's name may have dots, so `db.logs` goes before `db`."""
+    name, _, _ = volume.volume_id.rpartition(".")
+    services = (cluster.frameworks[framework_id] for framework_id in sorted(cluster.services))
+    of_role = (service for service in services if service.identities is not None and volume.role in service.info.roles)
+    candidates = [service for service in of_role if name.startswith(f"{service.info.name}.")]
+    return max(candidates, key=lambda service: len(service.info.name), default=None)
 
 
 def check_room(

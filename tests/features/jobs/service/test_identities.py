@@ -7,8 +7,11 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.jobs.service.identities import CopyIdentities
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.operations import MoveVolume
 from mesos_actor.protocol.messages.scheduler import Identity
-from tests.features.jobs.job_cluster import rows
+from tests.features.jobs.job_cluster import ask, rows
+from tests.features.jobs.service.service_scene import VOLUME
 from tests.features.jobs.service.store_scene import StoreScene
 
 pytestmark = pytest.mark.slow
@@ -133,6 +136,18 @@ def test_a_move_keeps_the_ports_or_says_beforehand_that_it_cannot(is_taken: bool
 
     assert scene.tasks("db")[0] == "db.0.2"
     assert scene.members("db")[0][1] == {"client": 102, "peer": 100 if is_taken else 103}
+
+
+def test_a_move_finds_the_ports_of_a_service_whose_name_begins_like_another() -> None:
+    scene = StoreScene()
+    source = scene.host_of(0)
+    target = scene.spare_host()
+    scene.apply("web", ports={"http": 100}, constraints=[f"hostname=={target.name}"])
+    scene.apply("db.logs", ports=["client"], volume=VOLUME, constraints=[f"hostname=={source.name}"])
+    scene.apply("db.logs", ports=["client"], volume=VOLUME)
+    order = MoveVolume(OperationId("m"), "shop", "db.logs.data.0", source.agent_id, target.agent_id, keeps_ports=True)
+
+    assert "port 100 is taken there" in ask(scene.sim, order, "cluster").text
 
 
 @pytest.mark.parametrize("client", CLIENTS)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from ...actors.built_in_framework import BuiltInFramework
-from ...protocol import instructions
+from ...protocol import instructions, releases
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, OperationId, id_error
 from ...protocol.messages.clients import QueryResult
@@ -77,6 +77,7 @@ class Cron(BuiltInFramework):
     def __init__(self, spec: CronSpec, make_schedule: MakeSchedule) -> None:
         self.name = spec.batch.name
         self.roles = (spec.batch.role,)  # it takes no offers, but the role decides who may create and see it
+        self.addition = releases.find_addition(spec)
         self._make_schedule = make_schedule
         self._set_spec(spec)
         self.cursor = Cursor(0)

@@ -47,7 +47,7 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
     ) -> SubmitJob:
         """Return the request that creates the job, whose scheduler starts with the records `kept`. Raises InvalidInput
         if the job is too large."""
-        addition = releases.find_addition(getattr(scheduler, "spec", None))
+        addition = scheduler.addition
         release = str(releases.THIS) if addition else ""
         stored = msgspec.structs.replace(self, has_new_defaults=True, release=release)
         records = {USER_KEY + key: data for key, data in (kept or {}).items()}

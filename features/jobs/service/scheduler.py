@@ -15,7 +15,7 @@ import msgspec
 from ....actors.built_in_framework import BuiltInFramework
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S
-from ....protocol import instructions
+from ....protocol import instructions, releases
 from ....protocol.durations import duration_ms, exact_text
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, FrameworkId, OperationId, Role, TaskId, is_sidecar
@@ -82,6 +82,7 @@ class Service(BuiltInFramework):
 
     def __init__(self, spec: ServiceSpec) -> None:
         self.spec = spec
+        self.addition = releases.find_addition(spec)
         self.name = spec.name
         self.roles = (spec.role,)
         self.priority = spec.priority

@@ -200,6 +200,15 @@ def test_a_new_key_in_the_services_of_a_batch_is_refused_too(monkeypatch: pytest
     assert "umask: is new" in ask(sim, submission(sim, "batch", driver)).text
 
 
+def test_a_new_key_in_a_service_or_a_cron_job_is_refused_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = Scene(monkeypatch).sim
+    service = {"name": "w", "command": ["sleep", "9"], "umask": "027"}
+    cron_job = batch() | {"schedule": "* * * * *"}
+
+    assert "umask: is new" in ask(sim, submission(sim, "service", service)).text
+    assert "umask: is new" in ask(sim, submission(sim, "cron", cron_job)).text
+
+
 def test_an_older_client_is_told_which_release_can_read_a_job() -> None:
     stored = msgspec.json.encode(Submission("batch", batch(teleport=True), release=str(NEW)))
 

@@ -171,9 +171,8 @@ class LaneTasks:
         else:
             self._ready.pop(lane_task.task_id, None)
             if not lane_task.window:
-                (self.imminent if lane_task.quiet_ticks < RELEASE_TICKS else self._abandoned)[lane_task.task_id] = (
-                    lane_task
-                )
+                table = self.imminent if lane_task.quiet_ticks < RELEASE_TICKS else self._abandoned
+                table[lane_task.task_id] = lane_task
                 self._links.send(lane_task.worker, Request(lane_task.task_id, release=True))
 
     # -- calls ------------------------------------------------------------------------------------------------------
@@ -189,7 +188,7 @@ class LaneTasks:
         for lane_task in sorted(self._ready.values(), key=lambda lane_task: len(lane_task.window)):
             left = share
             while lane_task.wants_calls and (added := self._fill(lane_task, left)):
-                left = left - added
+                left -= added
                 lane_task.quiet_ticks = 0
                 self._links.send(lane_task.worker, lane_task.batch())
             self._classify(lane_task)
@@ -239,7 +238,8 @@ class LaneTasks:
                 self._scheduler.submitter.settle(call.number, (result,), "")
         if lane_task.journal.size_bytes == before_bytes:
             return False
-        lane_task.quiet_ticks = lane_task.worker.failed_lane_tasks = 0
+        lane_task.quiet_ticks = 0
+        lane_task.worker.failed_lane_tasks = 0
         return True
 
     def _fetch(self, lane_task: LaneTask, call: Call, name: str, result: bytes) -> None:
@@ -265,9 +265,8 @@ class LaneTasks:
         for lane_task in self.live.values():
             lane_task.age_ticks += 1
             lane_task.quiet_ticks += 1
-            expired = lane_task.age_ticks >= LANE_TASK_TICKS or (
-                not lane_task.window and lane_task.quiet_ticks >= IDLE_TICKS
-            )
+            is_idle = not lane_task.window and lane_task.quiet_ticks >= IDLE_TICKS
+            expired = is_idle or lane_task.age_ticks >= LANE_TASK_TICKS
             if lane_task.closed or not self._links.is_up(lane_task.worker):
                 self.close(lane_task)
             elif expired and lane_task.status is None:
@@ -277,9 +276,9 @@ class LaneTasks:
             if lane_task.window and lane_task.quiet_ticks % POLL_TICKS == POLL_TICKS // 2:
                 self._links.send(lane_task.worker, lane_task.poll())
         for lane_task in list(self.ended.values()):
-            lane_task.quiet_ticks = (
-                lane_task.quiet_ticks % READ_TICKS if self._framework.is_away else lane_task.quiet_ticks
-            ) + 1
+            if self._framework.is_away:  # an agent's silence says nothing then, so the attempts do not count
+                lane_task.quiet_ticks %= READ_TICKS
+            lane_task.quiet_ticks += 1
             if lane_task.quiet_ticks >= READ_TICKS * MAX_READ_ATTEMPTS:
                 self._give_up(lane_task)
             elif lane_task.quiet_ticks % READ_TICKS == 0:
@@ -309,7 +308,7 @@ class LaneTasks:
     def on_returned(self, returned: Returned) -> None:
         """Use the lent lane task again, and deal with the call that the borrower could not settle."""
         lane_task = self.lent
-        (call, result) = returned
+        call, result = returned
         assert lane_task is not None
         assert lane_task.status is not None
         self.lent = None

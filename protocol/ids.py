@@ -195,6 +195,17 @@ def group_of(task_id: TaskId) -> str:
     return "" if match is None else match[1]
 
 
+def possible_owners(volume_id: str) -> list[str]:
+    """Return the names that the service of a volume `SERVICE.NAME.INDEX` may have, the longest first.
+
+    Both names may have dots, so `db.logs.data.0` belongs to `db.logs` if that service exists, and otherwise to `db`.
+    """
+    parts = volume_id.split(".")
+    if not parts[-1].isdecimal():
+        return []
+    return [".".join(parts[:count]) for count in range(len(parts) - 2, 0, -1)]
+
+
 def dns_name(name: str) -> str:
     """Return the form in which service discovery compares the names of frameworks and tasks."""
     return re.sub(r"[^a-z0-9_.-]+", "-", name.lower())

@@ -10,13 +10,16 @@ from ...protocol.resources.bundle import Resource
 from ..constraints import Site, check_move_target
 from ..leader_state.cluster_state import ClusterState
 from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from .move_rooms import find_owner
 
 
 def check_constraints(cluster: ClusterState, target: AgentEntry, volume: Resource, tasks: Sequence[TaskEntry]) -> None:
     """Raise InvalidInput if the volume's own service, or the service of one of the `tasks` that follow the volume, may
     not run on the target."""
-    owner, _, _ = volume.volume_id.partition(".")
-    candidates = {*cluster.framework_index.named(owner), *(task.framework_id for task in tasks)}
+    candidates = {task.framework_id for task in tasks}
+    if owner := find_owner(cluster, volume):
+        candidates.add(owner.framework_id)
+
     site = cluster.scheduling.state.hosts[target.agent_id].spec.site
     for framework_id in sorted(candidates & cluster.services):
         service = cluster.frameworks[framework_id]

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import FrameworkId
+from ...protocol.ids import FrameworkId, dns_name, possible_owners
 from ...protocol.messages.jobs import is_batch
 from ...protocol.messages.operations import MovedRoom, VolumeMove
 from ...protocol.resources import ranges
@@ -33,7 +33,7 @@ def rooms_of(cluster: ClusterState, tasks: Iterable[TaskEntry], fixed_ports: ran
 
 def ports_on_target(cluster: ClusterState, target: AgentEntry, volume: Resource) -> tuple[ranges.Ranges, ranges.Ranges]:
     """Of the ports that were picked for the volume's copy, return those that are free on the target, and the others."""
-    service = _find_owner(cluster, volume)
+    service = find_owner(cluster, volume)
     if service is None or service.identities is None:
         return (), ()
 
@@ -54,13 +54,14 @@ def ports_on_target(cluster: ClusterState, target: AgentEntry, volume: Resource)
     return ranges.subtract(wanted, lost), lost
 
 
-def _find_owner(cluster: ClusterState, volume: Resource) -> FrameworkEntry | None:
-    """A volume's id is `SERVICE.NAME.INDEX`. A service's name may have dots, so `db.logs` goes before `db`."""
-    name, _, _ = volume.volume_id.rpartition(".")
-    services = (cluster.frameworks[framework_id] for framework_id in sorted(cluster.services))
-    of_role = (service for service in services if service.identities is not None and volume.role in service.info.roles)
-    candidates = [service for service in of_role if name.startswith(f"{service.info.name}.")]
-    return max(candidates, key=lambda service: len(service.info.name), default=None)
+def find_owner(cluster: ClusterState, volume: Resource) -> FrameworkEntry | None:
+    """Return the service whose copy has this volume; None if there is no such service."""
+    for name in possible_owners(volume.volume_id):
+        for framework_id in sorted(cluster.services.intersection(cluster.framework_index.named(dns_name(name)))):
+            service = cluster.frameworks[framework_id]
+            if service.info.name == name and volume.role in service.info.roles:
+                return service
+    return None
 
 
 def check_room(

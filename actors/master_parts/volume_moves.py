@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, AgentId, ExecutorId, FrameworkId
+from ...protocol.ids import Address, AgentId, ExecutorId, FrameworkId, possible_owners
 from ...protocol.messages.agents import ShutdownExecutor
 from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.operations import MovePhase, MoveVolume, PollTransfer, TransferReport, VolumeMove
@@ -24,6 +24,7 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
 from ..actor import SECOND_US, Context, handles
 from ..composition import on_event, timer
+from ..leader_state.cluster_state import ClusterState
 from ..leader_state.disruption_budget import minimum_of
 from ..leader_state.entries import AgentEntry, TaskEntry, users_of
 from ..leader_state.move_rules import MoveEnd, Peer, is_held, next_step, peer_of
@@ -32,7 +33,7 @@ from ..reservations import plans
 from ..reservations.ledger import MAX_MOVES, Ledger
 from .kills import Kills
 from .move_constraints import check_constraints
-from .move_rooms import check_room, has_rooms, ports_on_target, rooms_of, rooms_without_tasks
+from .move_rooms import check_room, find_owner, has_rooms, ports_on_target, rooms_of, rooms_without_tasks
 from .resource_operations import ResourceOperations, order_error
 from .voluntary_stops import Decision, VoluntaryStops
 
@@ -146,7 +147,7 @@ class VolumeMoves(TermPart):
     ) -> VolumeMove:
         """Create the locked volumes on the target, and return the source's record. Raises InvalidInput."""
         needs = order.needs
-        volumes = _companions(source, volume)
+        volumes = _companions(self.cluster, source, volume)
         if len(volumes) > MAX_MOVED_VOLUMES:
             raise InvalidInput(f"{len(volumes)} volumes belong together, and at most {MAX_MOVED_VOLUMES} can move")
         if any(map(_ledger(source).move_of, volumes)) or MAX_MOVES in (len(source.moves), len(target.moves)):
@@ -421,19 +422,23 @@ def _is_in_use(agent: AgentEntry, move: VolumeMove) -> bool:
     return any(task.state is TaskState.RUNNING for task in tasks) and not rooms_without_tasks(move, tasks)
 
 
-def _companions(agent: AgentEntry, volume: Resource) -> list[Resource]:
+def _companions(cluster: ClusterState, agent: AgentEntry, volume: Resource) -> list[Resource]:
     """Return the volumes that must stay on one host with `volume`, including itself: those of the same copy of a
     service, which are called `SERVICE.NAME.INDEX`, and those that a task uses together with any of them."""
     own = [entry for entry in agent.total.volumes() if entry.role == volume.role]
-    ties = {entry: {_copy_of(entry.volume_id), *users_of(agent, entry)} for entry in own}
+    ties = {entry: {_copy_of(cluster, entry), *users_of(agent, entry)} for entry in own}
     found = [volume]
     for known in found:  # the list grows meanwhile
         found += [entry for entry in own if ties[entry] & ties[known] and entry not in found]
     return found
 
 
-def _copy_of(volume_id: str) -> tuple[str, str]:
-    parts = volume_id.split(".")
-    if len(parts) >= 3 and parts[-1].isdecimal():
-        return parts[0], parts[-1]
-    return volume_id, ""
+def _copy_of(cluster: ClusterState, volume: Resource) -> tuple[str, str]:
+    """The service's name and the copy's index. Without the service, the shortest name keeps most volumes together."""
+    names = possible_owners(volume.volume_id)
+    if not names:
+        return volume.volume_id, ""
+
+    _, _, index = volume.volume_id.rpartition(".")
+    owner = find_owner(cluster, volume)
+    return owner.info.name if owner else names[-1], index

@@ -12,9 +12,11 @@ from ....features.jobs.specs.services import ServiceSpec
 from ....features.jobs.summary import submitted_kind
 from ....protocol import instructions
 from ....protocol.errors import InvalidInput
+from ....protocol.ids import possible_owners
 from ....protocol.messages.operations import MoveVolume
 from ....protocol.resources.bundle import MIB, Resources, port_resources, total
 from ....protocol.rows.hosts import HostRow
+from ....protocol.rows.jobs import JobRow
 from ....runtime.connection import Connection, new_id
 from ....runtime.progress import Activity, activity
 from ..events import poll
@@ -38,14 +40,21 @@ def move_volume(cluster: Connection, volume: Row, target: HostRow, *, keeps_port
 
 def _find_services(cluster: Connection, volume: Row) -> list[Row]:
     """Return the state of the services that use the volume, and of its own service even if that is down."""
-    name, _, _ = volume["volume_id"].partition(".")
-    rows = [row for row in cluster.query("frameworks", {"name": name}) if volume["role"] in row["roles"]]
+    rows: list[JobRow] = []
+    for name in possible_owners(volume["volume_id"]):
+        named = cluster.query("frameworks", {"name": name})
+        rows = [row for row in named if _is_service(row) and volume["role"] in row["roles"]]
+        if rows:
+            break
     for framework_id in {user["framework_id"] for user in volume["used_by"]}:
         rows += cluster.query("frameworks", {"framework_id": framework_id})
 
-    live = (row for row in rows if row["state"] != "removed")
-    service_ids = {row["framework_id"] for row in live if submitted_kind(row) == "service"}
+    service_ids = {row["framework_id"] for row in rows if _is_service(row)}
     return [jobs.instruct(cluster, framework_id, instructions.Show()) for framework_id in sorted(service_ids)]
+
+
+def _is_service(framework: JobRow) -> bool:
+    return framework["state"] != "removed" and submitted_kind(framework) == "service"
 
 
 def _shape_of(service: Row) -> Resources:
@@ -59,7 +68,8 @@ def _check_constraints(cluster: Connection, services: Sequence[Row], volume: Row
     site = site_of_row(target)
     sites = {host["agent_id"]: site_of_row(host) for host in cluster.query("agents")}
     task_ids = {user["task_id"] for user in volume["used_by"]}
-    owner, _, _ = volume["volume_id"].partition(".")
+    names = {service["name"] for service in services}
+    owner = next((name for name in possible_owners(volume["volume_id"]) if name in names), "")
     _, _, index = volume["volume_id"].rpartition(".")
     for service in services:
         staying = [copy for copy in service["copies"] if copy["task_id"] not in task_ids]

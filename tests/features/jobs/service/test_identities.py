@@ -150,6 +150,30 @@ def test_a_move_finds_the_ports_of_a_service_whose_name_begins_like_another() ->
     assert "port 100 is taken there" in ask(scene.sim, order, "cluster").text
 
 
+def test_a_move_leaves_the_volume_of_a_service_whose_name_begins_alike() -> None:
+    scene = StoreScene()
+    source = scene.host_of(0)
+    target = scene.spare_host()
+    scene.apply("db.logs", volume=VOLUME, constraints=[f"hostname=={source.name}"])
+
+    assert scene.move(0) == ""
+    scene.sim.run(60)
+
+    assert scene.host_of(0) is target
+    assert scene.stopped("db.logs") == []
+
+
+def test_a_move_obeys_the_constraints_of_a_stopped_service_with_a_dot_in_its_name() -> None:
+    scene = StoreScene()
+    source = scene.host_of(0)
+    keys = {"volume": VOLUME, "constraints": [f"hostname=={source.name}"]}
+    scene.apply("shop.logs", **keys)
+    scene.apply("shop.logs", instances=0, **keys)
+    order = MoveVolume(OperationId("m"), "shop", "shop.logs.data.0", source.agent_id, scene.spare_host().agent_id)
+
+    assert f"hostname=={source.name}" in ask(scene.sim, order, "cluster").text
+
+
 @pytest.mark.parametrize("client", CLIENTS)
 def test_a_client_restarts_only_for_a_new_address_which_the_events_name(client: str) -> None:
     scene = StoreScene()

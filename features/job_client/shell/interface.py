@@ -78,7 +78,7 @@ class Jobs:
             pass_env: The names of this program's variables that the tasks get, as a secret.
             again: A job that this call repeats with corrections. Only its unfinished instances run, or `indexes`.
             options: The keys of a batch file and of its `[[task]]`, such as `mem="4GiB"` or `time_limit="2h"`. `each`
-                takes any items, as their texts. `after` takes `Job`s, names and numbers.
+                takes any items, as their texts. `after` takes `Job` objects, names and numbers.
 
         Raises:
             InvalidInput: A key or a value is invalid, or the cluster refuses the batch.

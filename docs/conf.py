@@ -62,6 +62,14 @@ def _add_navigation(_app: Any, page: str, source: list[str]) -> None:
         source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{names}\n```\n"
 
 
+def _keep_builtin_type(_app: Any, doctree: Any) -> None:
+    """Sphinx would take the `type` of an annotation for any attribute of that name, such as `ContainerSpec.type`."""
+    for reference in doctree.findall(lambda node: node.tagname == "pending_xref"):
+        if reference.get("reftarget") == "type":
+            reference.attributes.pop("refspecific", None)
+
+
 def setup(app: Any) -> None:
-    """Add the navigation to the first page."""
+    """Add the navigation to the first page, and correct the links of annotations."""
+    app.connect("doctree-read", _keep_builtin_type)
     app.connect("source-read", _add_navigation)

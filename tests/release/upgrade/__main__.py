@@ -7,7 +7,8 @@ the processes that keep running. Three masters and two agents are upgraded, take
 is forgotten at first, and it and the clients of the other release must be refused without harm.
 
 Users' commands of the previous release make all that must stay: running tasks, a queue, ended jobs with their files,
-a cached image, an actor, a volume, and a team with keys and secrets. Users' commands then check each of these.
+a cached image, an actor, a store with a volume and ports, and a team with keys and secrets.
+Users' commands then check each of these.
 
 With --cgroups the tasks are confined containers in the slow machine of scripts/vm: one master and one agent, upgraded
 once.
@@ -206,6 +207,7 @@ class Site(ClusterProcesses):
             "instances": 2,
             "cpus": 1.1,
             "mem": 32,
+            "ports": 2,  # the lowest ones, which the store would take later if it chose anew
             "shell": waiting("service"),
         }
         if len(self.agents) > 1:
@@ -280,27 +282,43 @@ class Site(ClusterProcesses):
         until(lambda: self.count_once(self.new) != self.actor_process, "the actor has restarted", PATIENCE_S)
 
     def fill_volume(self) -> None:
-        """Each start of this service adds random bytes to its volume, and prints the checksums of all starts."""
-        store = {
+        """Each start of this service adds random bytes to its volume. It prints its ports, and all files' checksums."""
+        add_data = "head -c 2M /dev/urandom >$(mktemp -p data)"
+        self.store = {
             "name": "store",
             "role": "data",
             "cpus": 0.1,
             "mem": 32,
             "volume": {"name": "data", "size": "16MiB"},
-            "shell": "head -c 2M /dev/urandom >$(mktemp -p data); sha256sum data/*; exec sleep 99999",
+            "ports": ["client", "peer"],
+            "shell": f"echo $PORT0 $PORT1 >&2; {add_data}; sha256sum data/*; exec sleep 99999",
         }
-        self.old.ok("service", "apply", "-", "--wait", given=json.dumps(store))
+        self.old.ok("service", "apply", "-", "--wait", given=json.dumps(self.store))
         until(lambda: self.read_checksums(self.old), "the store has written its data", PATIENCE_S)
         self.checksums = self.read_checksums(self.old)
+        self.store_ports = self.read_ports(self.old)
+        assert len(self.store_ports) == 2, self.store_ports
+
+    def read_ports(self, laptop: Host) -> list[int]:
+        return [int(port) for port in laptop.ok("logs", "--stderr", "store.0").split()]
 
     def read_checksums(self, laptop: Host) -> set[str]:
         return set(laptop.ok("logs", "--stdout", "store.0").splitlines())
 
-    def check_volume(self) -> None:
-        """The store has not been restarted so far, and its next start finds the data."""
+    def check_store(self) -> None:
+        """The store has not been restarted so far. After an update and a restart, it has its data and its ports."""
         assert self.read_checksums(self.new) == self.checksums
+
+        self.new.ok("service", "apply", "-", "--wait", given=json.dumps(self.store | {"mem": 48}))
+        self.await_store()
         self.new.ok("service", "restart", "store", "--wait")
+        self.await_store()
+
+    def await_store(self) -> None:
         until(lambda: self.read_checksums(self.new) > self.checksums, "the store has found its data", PATIENCE_S)
+        self.checksums = self.read_checksums(self.new)
+        ports = self.read_ports(self.new)
+        assert ports == self.store_ports, f"the store has the ports {ports} instead of {self.store_ports}"
 
     def fill_queue(self) -> None:
         special = {POSTPONED: ["--priority=-1"], IN_IMAGE: ["--image", self.image.name]}
@@ -377,12 +395,12 @@ class Site(ClusterProcesses):
         # `run` is a client of the old release, so it has ended. The output of its task is still there.
         assert not self.command.is_alive() and self.names_both_releases(self.command.tail()), self.command.tail()
         assert new.ok("logs", "--stdout", "command") == "begun\nended\n"
-        self.check_volume()
         self.restart_actor()
         self.ended_jobs.rerun_sweep(new)
         self.join(new, "bob", self.invitation)
         new.ok("jobs", "--key-dir", "bob-keys")
         self.empty_queue()
+        self.check_store()
         assert [log.name for log in self.directory.glob("*.log") if "Traceback" in log.read_text()] == []
 
 
@@ -434,7 +452,7 @@ def rehearse(releases: Path, *, has_cgroups: bool) -> None:
         shutil.rmtree(site.directory)
     kind = "containers with cgroups" if has_cgroups else "processes"
     kept = f"{len(QUEUED)} waiting jobs kept their order; {len(site.pids)} {kind} and an actor kept their pids"
-    stayed = "ended jobs, their files, a cached image, a volume and all keys stayed"
+    stayed = "ended jobs, their files, a cached image, a store's volume and ports, and all keys stayed"
     print(f"From {site.old.version} to {site.new.version}: {stayed}; {kept}.")
 
 

@@ -34,6 +34,7 @@ from ..environment import BUILDING, REQUIREMENTS_FILE, Environment
 from .caches import DESCRIPTION_FILE, PACKAGE, VERSION, activate, directory_of, hold, split_description
 from .environments import describe_command_environment
 from .eviction import UV_CACHE, evict_environments, locked, measure_files
+from .power_cuts import writing_durably
 
 REPORT_S = 5.0
 POLL_S = 0.1
@@ -214,11 +215,10 @@ def _build_once(directory: Path, wanted: Environment, tell: Callable[[str], obje
         if directory.exists():
             shutil.rmtree(directory)
 
-        uv_cache = directory.with_name(UV_CACHE)
-        with locked(uv_cache, fcntl.LOCK_SH), _telling_progress(uv_cache, tell):
+        with writing_durably(directory), _telling_progress(directory.with_name(UV_CACHE), tell):
             _install(directory, wanted, tell)
-        (directory / REQUIREMENTS_FILE).write_bytes(wanted.requirements)
-        (directory / "new").write_text(wanted.description)
+            (directory / REQUIREMENTS_FILE).write_bytes(wanted.requirements)
+            (directory / "new").write_text(wanted.description)
         (directory / "new").rename(directory / DESCRIPTION_FILE)
         hold(directory)
     return True

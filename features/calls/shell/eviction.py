@@ -66,13 +66,18 @@ def evict_environments(cache: Path, is_disk_full: bool = False) -> None:
 def _clear_uv_cache(cache: Path) -> bool:
     """Delete uv's cache unless a build is under way, and return whether it went. Environments keep their files."""
     uv_cache = cache / UV_CACHE
-    trash = cache / "trash"
     with contextlib.suppress(BlockingIOError, FileNotFoundError), locked(uv_cache, fcntl.LOCK_EX | fcntl.LOCK_NB):
-        if trash.exists():
-            shutil.rmtree(trash)
-        shutil.rmtree(uv_cache.rename(trash))  # uv fails on a cache that is half deleted
+        remove_uv_cache(cache)
         return True
     return False
+
+
+def remove_uv_cache(cache: Path) -> None:
+    """The caller must have the exclusive lock of uv's cache. Raises OSError."""
+    trash = cache / "trash"
+    if trash.exists():
+        shutil.rmtree(trash)
+    shutil.rmtree((cache / UV_CACHE).rename(trash))  # uv fails on a cache that is half deleted
 
 
 def _environments(cache: Path) -> list[Path]:

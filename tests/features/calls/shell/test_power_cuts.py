@@ -1,0 +1,73 @@
+"""A host that loses its power during a build, or just after one, still has working environments."""
+
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.features.calls.shell import building, power_cuts
+from mesos_actor.features.calls.shell.caches import directory_of
+from mesos_actor.features.calls.shell.environments import describe_environment
+from tests.cluster.loop_disks import LoopDisk
+from tests.features.calls.shell.wheels import write_wheel
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not os.access("/dev/loop-control", os.W_OK), reason="needs root and a loop device"),
+]
+
+
+@pytest.fixture
+def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LoopDisk]:
+    disk = LoopDisk(tmp_path / "disk", 64 << 20)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(disk.directory))
+    write_wheel(tmp_path)
+    yield disk
+    disk.unmount()
+
+
+def build_solver() -> Path:
+    wanted = describe_environment(["--no-index", "--find-links .", "solver"])
+    directory = directory_of(wanted.description)
+    building.build(directory, wanted, print)
+    return directory
+
+
+def ask_solver(directory: Path) -> str:
+    return subprocess.check_output([directory / "bin/python", "-Ic", "import solver; print(solver.ANSWER)"], text=True)
+
+
+def cut_power(disk: LoopDisk) -> None:
+    """A neighbour's fsync has written the journal, and so the names of all new files, but not their contents."""
+    with (disk.directory / "neighbour").open("w") as file:
+        os.fsync(file.fileno())
+    disk.cut_power()
+    disk.restore_power()
+
+
+def test_a_new_environment_outlives_a_power_cut(disk: LoopDisk) -> None:
+    build_solver()
+    cut_power(disk)
+
+    assert ask_solver(build_solver()) == "42\n"
+
+
+def test_a_build_takes_no_file_that_a_power_cut_has_emptied(disk: LoopDisk, monkeypatch: pytest.MonkeyPatch) -> None:
+    def lose_power(_descriptor: int) -> None:
+        # uv's index has reached the disk, as it may at any time, and the unpacked wheel has not.
+        for path in disk.directory.glob("mesos-actor/environments/uv/wheels-*/**/*.rev"):
+            with path.open() as file:
+                os.fsync(file.fileno())
+        cut_power(disk)
+        raise SystemExit
+
+    with monkeypatch.context() as earlier_boot:
+        earlier_boot.setattr(power_cuts, "boot_id", lambda: "earlier")
+        earlier_boot.setattr(power_cuts, "sync_file_system", lose_power)
+        with pytest.raises(SystemExit):
+            build_solver()
+
+    assert ask_solver(build_solver()) == "42\n"

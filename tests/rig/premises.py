@@ -62,6 +62,7 @@ class Layout(NamedTuple):
 
     masters: int = 3
     agents: int = 3
+    master_options: tuple[str, ...] = ()
     agent_options: tuple[str, ...] = ()
     teams: tuple[Team, ...] = ()
     behind_nat: tuple[str, ...] = ()
@@ -279,6 +280,7 @@ class Premises:
         host = self.add_host(name, has_cluster_key=True, work_dirs=[name])
         self._master_logs[name] = host.log
         command: tuple[str, ...] = (*MESOS_ACTOR, "start", "--as", "master", "--key-dir", "keys")
+        command += self.layout.master_options
         if self.layout.favours_masters:
             command = (*WITH_PRIORITY, *command)
         return Node("master", name, host, command)

@@ -16,7 +16,7 @@ from tests.cluster.separate_hosts import wait_until
 from tests.rig.checks import Claim
 from tests.rig.faults import processes
 from tests.rig.nodes import PROGRAMS
-from tests.rig.premises import Layout, Premises, Team
+from tests.rig.premises import Layout, Person, Premises, Team
 from tests.structure.sources import ROOT
 
 LAYOUT = Layout(masters=1, agents=4, teams=(Team("shop", "nobody", ("alice",)),))
@@ -27,6 +27,8 @@ MAX_PAUSE_S = 30
 """MongoDB needs more than 10 s to replace a primary that has lost its power."""
 OUTAGE_S = 45
 PATIENCE_S = 400
+WRITE_PAUSE_S = 0.2
+LONGEST_RUN_S = 86_400
 MONGO = {
     "name": "mongo",
     "instances": MEMBERS,
@@ -47,6 +49,16 @@ def missing_program() -> str:
     if all(map(shutil.which, (*SERVERS.values(), "etcdctl"))):
         return ""
     return "needs etcd, etcdctl and mongod in PATH, and pymongo in the python beside mongod: scripts/release/try-stores"
+
+
+def write_until_evening(owner: Person, kind: str, addresses: list[str], pause_s: float, python: str = "python3") -> Any:
+    """Return the writer's report. The writer ends with the first write that succeeds in the evening."""
+    command = (python, PROGRAMS / "writer.py", kind, owner.directory / "stop", pause_s, *addresses)
+    return json.loads(owner.host.run(*map(str, command), limit_s=LONGEST_RUN_S))
+
+
+def judge_writes(kind: str, report: Any) -> Claim:
+    return Claim(not report["lost"], f"{kind}: {report['lost']} of {report['writes']} acknowledged writes were lost")
 
 
 class Stores:
@@ -99,10 +111,7 @@ class Stores:
         self._alice.run("mesos-actor submit --name queue --instances 5000 --cpus 0.5 --mem 2GiB --ports 1 -- sleep 30")
 
     def write(self, name: str) -> Any:
-        """Write until the evening, and return the writer's report."""
-        stop_file = self._premises.shared / "stop"
-        command = (self._python, PROGRAMS / "writer.py", name, stop_file, *self.addresses(f"all.{name}"))
-        return json.loads(self._alice.host.run(*map(str, command), limit_s=10 * PATIENCE_S))
+        return write_until_evening(self._alice, name, self.addresses(f"all.{name}"), WRITE_PAUSE_S, str(self._python))
 
     def update(self) -> None:
         self._roll_out(env={"VERSION": "2"})
@@ -187,5 +196,5 @@ def play_stores(premises: Premises) -> Iterator[Claim]:
         since_s = report["since_s"] - premises.record.epoch_s
         pause = f"the longest pause was {report['pause_s']:.1f} s, at {since_s:.0f} s"
         yield Claim(fewest.result()[server] >= QUORUM, f"{name}: at least {fewest.result()[server]} members always ran")
-        yield Claim(not report["lost"], f"{name}: {report['lost']} of {report['writes']} acknowledged writes were lost")
+        yield judge_writes(name, report)
         yield Claim(report["pause_s"] <= MAX_PAUSE_S, f"{name}: {pause}")

@@ -1,7 +1,7 @@
-"""A lab's day: seven members of two teams keep a year-old cluster full with every kind of work.
+"""A lab's day: nine members of two teams keep a year-old cluster full with every kind of work.
 
 Results must be right, and the teams must get their shares. One member runs real trainings. The other members' tasks
-mostly sleep, since all hosts share this machine.
+mostly sleep or wait, since all hosts share this machine.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from mesos_actor.simulation.judge.record import (
     StatusAnswer,
 )
 from tests.rig.checks import Claim
+from tests.rig.lab.diary import Diary, Holding, Usage
+from tests.rig.lab.guests import MapReduce, MesosFramework, Store, UvProject
 from tests.rig.lab.layout import REMOTE_MEMBER, TEAMS
 from tests.rig.lab.past import add_past, check_past
 from tests.rig.lab.pool import open_pool, serve_pool
@@ -42,10 +44,22 @@ def _fill_shared_directory(directory: Path) -> None:
     subprocess.run(["mpicc", "-o", "sum_ranks", "sum_ranks.c"], cwd=directory, check=True)
 
 
+def _invite_guests(premises: Premises) -> list[Routine]:
+    map_reduce = MapReduce(premises.members["dee"])
+    framework = MesosFramework(premises.members["hal"])
+    project = UvProject(premises.members["ada"])
+    return [
+        Routine("dee", "word-count", map_reduce.count_words, pause_s=60),
+        Routine("hal", "pymesos", framework.run_tasks, pause_s=60),
+        Routine("ada", "uv", project.run_batch, pause_s=30),
+    ]
+
+
 class Day:
     def __init__(self, premises: Premises) -> None:
         self._premises = premises
         self._samples: list[Sample] = []
+        self._usages: list[Usage] = []
         _fill_shared_directory(premises.shared)
         premises.operator.run("mesos-actor slurm install bin")
         self._sweeps = Sweeps(premises)
@@ -56,10 +70,12 @@ class Day:
         self._shop = Shop(premises.members["finn"])
         self._shop.open()
         open_workplace(premises.members["cy"])
+        self._store = Store(premises.members["ivy"])
+        guests = _invite_guests(premises)
         orders = Routine("finn", "orders", self._shop.place_order, pause_s=5, is_request=True)
         sweeps = Routine(REMOTE_MEMBER, "sweep", self._sweeps.run_sweep, pause_s=45)
         scans = Routine(REMOTE_MEMBER, "scan", self._sweeps.run_scan, pause_s=60)
-        self._routines = Routines(premises, (*ROUTINES, orders, sweeps, scans))
+        self._routines = Routines(premises, (*ROUTINES, *guests, orders, sweeps, scans))
         self._sampler = premises.threads.submit(self._sample_shares)
 
     def _sample_shares(self) -> None:
@@ -72,22 +88,33 @@ class Day:
 
             total_cpus = HOST_CPUS * sum("unreachable" not in row["state"] for row in operator.rows("agents"))
             self._samples.append(Sample(self._premises.now_s(), total_cpus, cpus, do_all_wait))
+            self._note_usage(total_cpus)
 
             status = operator.attempt("mesos-actor status --json --timeout 3m")  # which fails if there are problems
             problems = msgspec.convert(json.loads(status.stdout)["problems"], tuple[Problem, ...])
             self._premises.record.answers.append(StatusAnswer(self._premises.now_s(), problems))
 
+    def _note_usage(self, total_cpus: float) -> None:
+        """A member may run several frameworks, so the picture needs the cpus of each job."""
+        jobs = (row for row in self._premises.operator.rows("jobs") if "cpus" in row.get("used", ()))
+        holdings = [Holding(row["principal"], row["name"], float(row["used"]["cpus"])) for row in jobs]
+        self._usages.append(Usage(self._premises.now_s(), total_cpus, holdings))
+
     def finish(self) -> Iterator[Claim]:
-        from tests.rig.lab.picture import Diary, draw  # only the day's environment has matplotlib
+        from tests.rig.lab.picture import draw  # only the day's environment has matplotlib
 
         premises = self._premises
         yield from self._routines.finish()
         self._sampler.result()
+        diary = Diary(self._usages, self._routines.outcomes, premises.marks)
+        (premises.shared / "results/diary.json").write_bytes(msgspec.json.encode(diary))
+
+        yield from self._store.finish()
         yield from self._sweeps.finish()
         yield from check_past(premises)
         if self._provider.done():  # before the run is over, only an error ends it
             self._provider.result()
-        draw(Diary(self._samples, self._routines.outcomes, premises.marks), premises.shared / "results/day.png")
+        draw(diary, premises.shared / "results/day.png")
 
         lost_orders = self._shop.count_lost_orders()
         copies = sorted(self._shop.copies_seen)

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from tests.rig.premises import Layout, Team
 
-TEAMS = (Team("ads", "nobody", ("ada", "ben", "cy")), Team("bio", "daemon", ("dee", "eve", "finn", "gil")))
+TEAMS = (
+    Team("ads", "nobody", ("ada", "ben", "cy", "hal", "ivy")),
+    Team("bio", "daemon", ("dee", "eve", "finn", "gil")),
+)
 REMOTE_MEMBER = "gil"
 """She works from home."""
 REGISTRY_NUMBER = 250
 REGISTRY = f"10.77.0.{REGISTRY_NUMBER}:5000"
 LAYOUT = Layout(
     agents=5,
+    master_options=("--http", "on"),
     teams=TEAMS,
     loop_disk_bytes=32 << 30,
     favours_masters=True,
@@ -20,3 +24,5 @@ STEADY_HOST = "a1"
 """It has Spark's drivers, and the job with the ssh session."""
 DRAINED_HOST = "a4"
 VANISHING_HOST = "a5"
+STORE_HOSTS = ("a2", "a3", DRAINED_HOST)
+"""Spark's drivers need the room on the steady host, and a member that is lost for good has to be replaced by hand."""

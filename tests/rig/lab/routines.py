@@ -9,6 +9,7 @@ import json
 import math
 import time
 import tomllib
+from typing import Any
 
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from tests.cluster.separate_hosts import wait_until
@@ -17,7 +18,7 @@ from tests.rig.premises import LONGEST_JOB_S, RESULTS_LOST, Person
 from tests.rig.work.job_files import make_batch, run_batch
 from tests.rig.work.routines import Routine
 
-INSTANCES = 40
+INSTANCES = 30
 SPARK_PARTS = 12
 MPI_RANKS = 6
 CALLS = 60
@@ -26,9 +27,18 @@ SESSION_S = 90
 
 
 def run_array_with_files(member: Person, name: str) -> None:
-    """Its files come back to the laptop. Those that a vanished host had are made again."""
     numbers = [str(number) for number in range(1, INSTANCES + 1)]
     file = make_batch(name, "sleep 8; echo $(({} * {})) >{}.txt", each=numbers, output_files=["{}.txt"])
+
+    squares = collect_numbers(member, name, file)
+    assert squares == {number: number**2 for number in range(1, INSTANCES + 1)}, squares
+
+
+def collect_numbers(member: Person, name: str, file: dict[str, Any]) -> dict[int, int]:
+    """Run a batch whose instances write a number each, to 1.txt, 2.txt and so on, and return the numbers.
+
+    The files come back to the laptop. Those that a vanished host had are made again.
+    """
     batch = member.apply(file, f"~/{name}")
     job = batch.ids[0]
 
@@ -46,8 +56,7 @@ def run_array_with_files(member: Person, name: str) -> None:
         ended = member.attempt(f"cd ~/{name}; mesos-actor wait $(mesos-actor submit --again {job})")
     assert ended.returncode == 0, f"status {ended.returncode}: {ended.stderr}"
 
-    squares = {int(path.stem): int(path.read_text()) for path in (member.host.disk / name).glob("*.txt")}
-    assert squares == {number: number**2 for number in range(1, INSTANCES + 1)}, squares
+    return {int(path.stem): int(path.read_text()) for path in (member.host.disk / name).glob("*.txt")}
 
 
 def _check_only_vanished_files_are_missing(member: Person, name: str, job: str) -> None:

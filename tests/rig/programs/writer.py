@@ -1,6 +1,6 @@
-"""Writes to a store five times a second until a file appears, then reads all back, and prints a report as JSON.
+"""Writes to a store again and again until a file appears, then reads all back, and prints a report as JSON.
 
-Usage: writer.py etcd|mongo STOP_FILE ADDRESS...
+Usage: writer.py etcd|mongo STOP_FILE PAUSE_S ADDRESS...
 """
 
 import base64
@@ -14,8 +14,9 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
-PAUSE_S = 0.2
 TIMEOUT_S = 2
+READ_TIMEOUT_S = 30
+"""The one read at the end has the keys of a whole run, and is not repeated."""
 
 
 class Etcd:
@@ -25,15 +26,16 @@ class Etcd:
         self._addresses = addresses
 
     def write(self, number: int) -> None:
-        self._call("put", key=f"k{number}")
+        self._call("put", TIMEOUT_S, key=f"k{number}")
 
     def read(self) -> set[int]:
-        return {int(base64.b64decode(pair["key"])[1:]) for pair in self._call("range", key="k", range_end="l")["kvs"]}
+        pairs = self._call("range", READ_TIMEOUT_S, key="k", range_end="l")["kvs"]
+        return {int(base64.b64decode(pair["key"])[1:]) for pair in pairs}
 
-    def _call(self, verb: str, **fields: str) -> Any:
+    def _call(self, verb: str, timeout_s: float, **fields: str) -> Any:
         body = json.dumps({name: base64.b64encode(text.encode()).decode() for name, text in fields.items()})
         try:
-            with urllib.request.urlopen(f"http://{self._addresses[0]}/v3/kv/{verb}", body.encode(), TIMEOUT_S) as reply:
+            with urllib.request.urlopen(f"http://{self._addresses[0]}/v3/kv/{verb}", body.encode(), timeout_s) as reply:
                 return json.load(reply)
         except self.errors:
             self._addresses.append(self._addresses.pop(0))
@@ -54,11 +56,11 @@ class Mongo:
         return {document["_id"] for document in self._numbers.find()}
 
 
-def main(kind: str, stop_file: str, *addresses: str) -> None:
+def main(kind: str, stop_file: str, write_pause_s: str, *addresses: str) -> None:
     store = Etcd(list(addresses)) if kind == "etcd" else Mongo(list(addresses))
     acknowledged_s: dict[int, float] = {}
     for number in itertools.count():
-        time.sleep(PAUSE_S)
+        time.sleep(float(write_pause_s))
         try:
             store.write(number)
         except store.errors:

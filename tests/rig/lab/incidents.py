@@ -72,7 +72,10 @@ def move_volume(premises: Premises) -> Generator[None]:
     def try_next_host() -> bool:
         """A host that is full of services is refused at once, since only batch tasks are waited for."""
         order = MoveOrder(sent_s=premises.now_s(), volume="bio/db.data.0")
-        ended = owner.attempt(f"mesos-actor volume move db.data.0 --to {next(targets)}")
+        line = f"mesos-actor volume move db.data.0 --to {next(targets)}"
+        ended = owner.attempt(line)
+        if "add --new-ports" in ended.stderr:  # a member of etcd keeps the same port there
+            ended = owner.attempt(f"{line} --new-ports")
         if "make room there first" in ended.stderr:
             return False
 

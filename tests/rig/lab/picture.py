@@ -35,7 +35,7 @@ LAYERS = (
     Layer("bio", "MapReduce", "#5B2C9F", ("word-count",)),
     Layer("bio", "plain batches, a gang", "#C6E2F5"),
     Layer("ads", "etcd", "#5A2D0C", ("etcd",)),
-    Layer("ads", "Spark", "#F28E1C", ("spark",)),
+    Layer("ads", "Spark", "#F28E1C", ("spark", "executors")),
     Layer("ads", "MPI by sbatch", "#C1272D", ("mpi",)),
     Layer("ads", "pymesos (Mesos' API)", "#F08CC0", ("pymesos",)),
     Layer("ads", "a uv project", "#A88A00", ("uv",)),

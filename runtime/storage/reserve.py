@@ -85,6 +85,8 @@ class Reserve:
         while True:
             try:
                 partial.write_text(text)
+                with partial.open() as file:
+                    os.fsync(file.fileno())  # or a power cut may leave the new name on an empty file
                 partial.replace(path)
             except OSError as error:
                 partial.unlink(missing_ok=True)

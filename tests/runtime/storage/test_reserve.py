@@ -70,3 +70,14 @@ def test_only_want_of_room_is_a_full_disk(tmp_path: Path, monkeypatch: pytest.Mo
         monkeypatch.setattr(os, "posix_fallocate", refuse)
         assert reserve.is_full(tmp_path) is full
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_file_gets_its_name_only_when_its_text_is_on_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = tmp_path / "port"
+    synced: list[tuple[bytes, bool]] = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append((os.read(descriptor, 99), path.exists())))
+
+    Reserve(tmp_path / "reserve").write(path, "port 40123")
+
+    assert synced == [(b"port 40123", False)]
+    assert path.read_text() == "port 40123"

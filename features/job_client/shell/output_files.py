@@ -30,7 +30,7 @@ import msgspec
 
 from ....protocol.direct_output import MAX_NOTE_BYTES, parse_note
 from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
-from ....protocol.ids import Address, id_number
+from ....protocol.ids import Address, id_number, is_sidecar
 from ....protocol.messages.containers import STREAMS
 from ....protocol.messages.jobs import OUTPUT_LABEL
 from ....protocol.messages.values import DirectOutput
@@ -307,10 +307,12 @@ class _BatchFiles:
         parts, unknown = _parts_of(self.plan, self.items, self.batch, tasks)
         self.parts = [part for part in parts if part.instance not in rerun]
         self.outdated = [part for part in parts if part.instance in rerun]
-        if unknown and is_over(self.batch):
+        lacks_success = _has_succeeded(self.batch) and bool(_find_unfinished(tasks))
+        if is_over(self.batch) and (unknown or lacks_success):
             forgotten = await _forgotten_parts(client, self.plan, self.items, self.batch, tasks)
             self.forgotten = [part for part in forgotten if part.instance not in rerun]
-            self.never_run = unknown - len({part.instance for part in forgotten})
+            known = {instance_of(task["task_id"]) for task in tasks}
+            self.never_run = unknown - len({part.instance for part in forgotten} - known)
         return own | {part.instance for part in self.forgotten}
 
     def path_of(self, part: AttemptOutput) -> Path:
@@ -676,27 +678,35 @@ async def _forgotten_parts(
     client: Client, plan: OutputPlan, items: Items, batch: JobRow, tasks: list[TaskRow]
 ) -> list[AttemptOutput]:
     """Return the parts of the instances that have finished by the batch's own records, and of which the cluster knows
-    no task. A backup has those records, but neither the tasks nor their saved files."""
+    no finished task. A backup has those records, but neither the tasks nor their saved files."""
+    known = {instance_of(task["task_id"]) for task in tasks if task["state"] == TaskState.FINISHED}
+
+    parts: list[AttemptOutput] = []
+    for task_id in await _read_successes(client, batch):
+        place = _read_task_id(plan, task_id)
+        if place is None or instance_of(task_id) in known:
+            continue
+        end = {"state": TaskState.FINISHED, "updated_us": batch.get("since_us", 0)}
+        task = cast("LocatedTask", {"framework_id": batch["framework_id"], "task_id": task_id, **end})
+        parts += _task_parts(plan, task, _name_values(items, batch, place.group, place.instance, task_id))
+    return sorted(parts, key=lambda part: (part.directory, part.name))
+
+
+async def _read_successes(client: Client, batch: JobRow) -> set[str]:
+    """Return the ids of the tasks that have finished by the batch's own records."""
     try:
         submission, kept = await read_log(client, batch["framework_id"])
     except InvalidInput:  # not everybody who may fetch a batch's files may read its records
-        return []
+        return set()
 
     state = BatchState(batch_spec(with_changes(submission.spec, kept)), kept)
-    known = {instance_of(task["task_id"]) for task in tasks}
-
-    parts: list[AttemptOutput] = []
-    for name in plan.groups.keys() & state.groups.keys():
-        group = state.groups[name]
+    task_ids = set[str]()
+    for name, group in state.groups.items():
         for index in group.spec.chosen():
             record = state.instances.get((name, index))
-            if record is None or record.state != "done" or f"{name}.{index}" in known:
-                continue
-            task_id = group.task_id(index, record.attempt)
-            end = {"state": TaskState.FINISHED, "updated_us": batch.get("since_us", 0)}
-            task = cast("LocatedTask", {"framework_id": batch["framework_id"], "task_id": task_id, **end})
-            parts += _task_parts(plan, task, _name_values(items, batch, name, index, task_id))
-    return sorted(parts, key=lambda part: (part.directory, part.name))
+            if record is not None and record.state == "done":
+                task_ids.add(group.task_id(index, record.attempt))
+    return task_ids
 
 
 def _name_values(items: Items, batch: JobRow, group: str, index: int, task_id: str) -> Mapping[str, str]:
@@ -733,13 +743,34 @@ async def _tasks_of(client: Client, batch: JobRow) -> list[TaskRow]:
         return await client.query("tasks", {"framework_id": batch["framework_id"], "state": "FINISHED"})
 
     tasks = await tasks_of_attempt(client, JobTarget(batch))
-    if batch.get("outcome") in ("finished", PART_FINISHED):
-        # A host can vanish before the history has heard of a task's end. The batch would have repeated a lost task.
-        for task in {instance_of(task["task_id"]): task for task in tasks}.values():
-            if not task["agent_address"] and task["state"] not in TERMINAL:
-                task["state"] = TaskState.FINISHED
-                task["updated_us"] = batch.get("since_us", task["updated_us"])
+    if _has_succeeded(batch):
+        await _mark_successes(client, batch, tasks)
     return tasks
+
+
+async def _mark_successes(client: Client, batch: JobRow, tasks: list[TaskRow]) -> None:
+    """Mark the tasks of a finished batch as finished, if their leader or host vanished before the history heard so."""
+    unsettled = [task for task in _find_unfinished(tasks) if task["state"] not in TERMINAL]
+    if not unsettled:
+        return
+
+    successes = await _read_successes(client, batch)
+    for task in unsettled:
+        # Without the records, the newest attempt is taken, since the batch would have repeated a lost task.
+        if task["task_id"] in successes or not successes:
+            task["state"] = TaskState.FINISHED
+            task["updated_us"] = batch.get("since_us", task["updated_us"])
+
+
+def _has_succeeded(batch: JobRow) -> bool:
+    return batch.get("outcome") in ("finished", PART_FINISHED)
+
+
+def _find_unfinished(tasks: list[TaskRow]) -> list[TaskRow]:
+    """Return the newest task of each instance that has no finished task."""
+    finished = {instance_of(task["task_id"]) for task in tasks if task["state"] == TaskState.FINISHED}
+    newest = {instance_of(task["task_id"]): task for task in tasks if not is_sidecar(task["task_id"])}
+    return [task for instance, task in newest.items() if instance not in finished]
 
 
 def _items_of(plan: OutputPlan, framework_id: str) -> Items | None:

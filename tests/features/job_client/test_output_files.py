@@ -115,6 +115,39 @@ def test_what_is_missing_is_told_and_fetched_next_time(cluster: Cluster, caplog:
     assert cluster.files() == {"0": "t.0", "1": "t.1"}
 
 
+@pytest.mark.parametrize("state", ["STAGING", "STARTING", "RUNNING", "UNREACHABLE"])
+def test_a_result_is_fetched_although_a_new_leader_has_not_heard_of_its_tasks_end(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, state: str
+) -> None:
+    async def copy_out(sandbox: Any, _source: str, target: str, *, is_exact: bool) -> None:
+        Path(target).write_text(sandbox.task_id)
+
+    monkeypatch.setattr(output_files, "copy_out", copy_out)
+    cluster.plan = {"fetched": {"t": [["result", f"{cluster.directory}/result-%a"]]}}
+    cluster.tasks = [task("t.0"), task("t.0.1", state)]  # a replacement that was not needed after all
+    cluster.forgotten = [task("t.1", state)]
+
+    assert cluster.fetch(count=2)
+    assert {name: text for name, text in cluster.files().items() if "result" in name} == {
+        "result-0": "t.0",
+        "result-1": "t.1",
+    }
+
+
+@pytest.mark.parametrize("state", ["FAILED", "UNREACHABLE"])
+def test_an_earlier_attempt_does_not_pass_for_a_success_that_the_cluster_does_not_list(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, state: str
+) -> None:
+    async def read_successes(*_arguments: object) -> set[str]:
+        return {"t.0.1"}
+
+    monkeypatch.setattr(output_files, "_read_successes", read_successes)
+    cluster.tasks = [task("t.0", state)]
+
+    assert not cluster.fetch()
+    assert "its task has finished, but the cluster no longer has that task" in caplog.text
+
+
 def test_a_batch_with_another_ones_label_writes_nothing(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     assert not cluster.fetch(framework_id="c-0007")
     assert cluster.files() == {}

@@ -67,7 +67,8 @@ def _check_only_vanished_files_are_missing(member: Person, name: str, job: str) 
 
 
 def run_array(member: Person, name: str) -> None:
-    run_batch(member, make_batch(name, "exec sleep $((MESOS_ACTOR_INDEX % 3 * 8))", instances=INSTANCES))
+    """It keeps its team waiting while the guests pause. Few, long tasks leave the cores to the guests."""
+    run_batch(member, make_batch(name, "exec sleep $((MESOS_ACTOR_INDEX % 3 * 16))", instances=INSTANCES // 2))
 
 
 def run_training(member: Person, name: str) -> None:
@@ -105,7 +106,9 @@ def run_mpi(member: Person, name: str) -> None:
 
 def run_spark(member: Person, name: str) -> None:
     options = f"--name {name} --properties-file spark.conf --driver-constraint hostname=={STEADY_HOST}"
-    output = member.run(f"mesos-actor-spark-submit {options} --max-executors 2 sum_clicks.py {SPARK_PARTS}")
+    # She holds more than her share of the full cluster, so only the minimum is safe from preemption.
+    executors = "--min-executors 1 --max-executors 2"
+    output = member.run(f"mesos-actor-spark-submit {options} {executors} sum_clicks.py {SPARK_PARTS}")
 
     expected = [[key, sum(range(key, 1000 * SPARK_PARTS, 97))] for key in range(97)]
     assert output, "the driver's output has not arrived"
@@ -121,7 +124,7 @@ ROUTINES = (
     Routine("ada", "files", run_array_with_files, at_once=3),
     Routine("ben", "mpi", run_mpi, pause_s=20),
     Routine("cy", "spark", run_spark, pause_s=90),
-    Routine("dee", "array", run_array, at_once=3),
+    Routine("dee", "array", run_array, at_once=2),
     Routine("eve", "calls", run_calls, pause_s=15),
     Routine("eve", "training", run_training),
     Routine("cy", "squeue", list_queue, pause_s=2, is_request=True),

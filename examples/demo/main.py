@@ -40,8 +40,10 @@ RATES = ("0.01", "0.03", "0.1", "0.3", "3", "10")
 CHUNKS = 60
 AGENTS = 3
 AGENT_CPUS = 4
-FAIR_CPUS = AGENTS * AGENT_CPUS // 2
-"""Of each of two users."""
+USERS_CPUS = AGENTS * AGENT_CPUS - 3
+"""What the service's three copies leave."""
+FAIR_CPUS = 4
+"""Half of that, in whole tasks of two cpus."""
 MASTERS = 3
 COMMAND_LIMIT_S = 300
 SAMPLE_S = 0.2
@@ -197,7 +199,7 @@ class Tour:
         for name in ("alice", "bob"):
             self.type(f"$(mesos-actor invite user {name}) --key-dir {name}")
 
-        self.type("mesos-actor submit --key-dir alice --name alices --time-limit 1m --instances 1000 -- sleep 2")
+        self.type("mesos-actor submit --key-dir alice --name alices --time-limit 1m --instances 1000 -- sleep 1")
         self.cluster.until(lambda: self.count_cpus("alice") >= 2 * AGENT_CPUS)
         say("\nAlice's cpus come free one at a time. Each of Bob's tasks needs two, and he has told nobody so.")
         self.type("sed -n '/^class/,/decline/p' frames.py")
@@ -210,7 +212,7 @@ class Tour:
             self.type("mesos-actor shares")
             frames.result()
 
-        check(most_cpus >= FAIR_CPUS, f"Bob has held {most_cpus:g} cpus, and his fair share is {FAIR_CPUS}")
+        check(most_cpus >= FAIR_CPUS, f"Bob has held {most_cpus:g} of the {USERS_CPUS} cpus that the service leaves")
         check(self.count_cpus("alice") > 0, "Bob's tasks have finished while Alice's sweep, which came first, goes on")
         self.type("mesos-actor cancel --key-dir alice alices")
 
@@ -218,10 +220,10 @@ class Tour:
         self.chapter("Bob's scheduler has a mistake, and the simulator finds it")
         self.type("sed -n '/^@settings/,$p' test_frames.py")
         self.type("pytest --hypothesis-seed 1 test_frames.py >test.log", status=1)
-        self.type("cat .sim-failures/*.txt")
+        self.type("sed -n '/^not reached/,/^again/p' test.log")
 
-        (report,) = self.home.glob(".sim-failures/*.txt")
-        check("UNREACHABLE" in report.read_text(), "the report names the tasks that the scheduler never replaces")
+        report = (self.home / "test.log").read_text()
+        check("UNREACHABLE" in report, "the report names the tasks that the scheduler never replaces")
 
     def count_cpus(self, user: str) -> float:
         shares = json.loads(self.output("mesos-actor", "shares", "--json"))

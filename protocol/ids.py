@@ -198,7 +198,7 @@ def group_of(task_id: TaskId) -> str:
 def possible_owners(volume_id: str) -> list[str]:
     """Return the names that the service of a volume `SERVICE.NAME.INDEX` may have, the longest first.
 
-    Both names may have dots, so `db.logs.data.0` belongs to `db.logs` if that service exists, and otherwise to `db`.
+    Both names may have dots, so the service of `db.logs.data.0` may be `db.logs` or `db`.
     """
     parts = volume_id.split(".")
     if not parts[-1].isdecimal():

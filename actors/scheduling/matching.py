@@ -58,8 +58,10 @@ class MatchingHosts:
         self._verdicts: dict[Constraint, _Verdicts] = {}
         self._max_constraints = MAX_UNUSED
         self._favoured: tuple[Constraint, ...] = ()
-        self._was_favoured_asked = False
-        """Whether the favoured question was asked since the table last dropped constraints."""
+        self._missed_drops = 0
+        """How often the table has dropped constraints since the favoured question was last asked."""
+        self._max_missed_drops = 1
+        """Beyond this, its asker counts as gone. It doubles each time, since many askers make every turn long."""
         self.work = 0
         """The work of all checks so far."""
 
@@ -95,15 +97,18 @@ class MatchingHosts:
         max_work = self.work + WORK_PER_CHECK
         is_complete = all(self._check_one(constraint, max_work) for constraint in question)
 
+        if is_complete and question == self._favoured:
+            self._max_missed_drops = 1
         if not self._favoured or question == self._favoured:
             self._favoured = () if is_complete else question
-            self._was_favoured_asked = True
+            self._missed_drops = 0
         return is_complete
 
     def _drop_unused(self, question: Sequence[Constraint]) -> None:
-        if not self._was_favoured_asked:  # its asker has left
+        self._missed_drops += 1
+        if self._favoured and self._missed_drops > self._max_missed_drops:
             self._favoured = ()
-        self._was_favoured_asked = False
+            self._max_missed_drops *= 2
 
         of_jobs = (used for list_used in self._lists_of_used for used in list_used())
         kept = chain(of_jobs, self._favoured, question)

@@ -101,9 +101,10 @@ def test_a_job_behind_more_than_a_budget_of_waiting_ones_starts(monkeypatch: pyt
     assert scene.offers_within(30) == [(last, "a1")]
 
 
+@pytest.mark.parametrize("askers", [12, pytest.param(120, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("has_deserter", [False, True])
-def test_questions_that_overflow_the_table_together_all_get_their_answers(has_deserter: bool) -> None:
-    questions = [[parse_constraint(f"rack!={asker}-{number}") for number in range(10)] for asker in range(12)]
+def test_questions_that_overflow_the_table_together_all_get_their_answers(has_deserter: bool, askers: int) -> None:
+    questions = [[parse_constraint(f"rack!={asker}-{number}") for number in range(10)] for asker in range(askers)]
 
     with mock.patch.multiple(matching, WORK_PER_CHECK=20, MAX_UNUSED=30):
         table = MatchingHosts(tuple)
@@ -112,7 +113,7 @@ def test_questions_that_overflow_the_table_together_all_get_their_answers(has_de
 
         if has_deserter:
             assert not table.check(questions.pop())
-        for _ in range(150):
+        for _ in range(150 * askers // 12):
             questions = [question for question in questions if not table.check(question)]
 
     assert not questions

@@ -26,7 +26,8 @@ def run_the_test(directory: Path, scheduler: str) -> subprocess.CompletedProcess
 
 
 def without_numbers(text: str) -> str:
-    """Which tasks and hosts are hit, and when, differs between the versions of hypothesis."""
+    """Which tasks and hosts are hit, when, and among how many faults, depends on hypothesis' version and profile."""
+    text = re.sub(r"1 of \d+ faults was", "1 fault was", text)
     return re.sub(r"(frame-\d+(, )?)+|\d[\d.]*", "N", text)
 
 

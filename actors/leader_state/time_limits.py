@@ -37,6 +37,8 @@ MAX_COMPARED = 5_000
 MIN_KEPT_COMPARISONS = 50
 MAX_KEPT = 10_000
 """While verdicts are postponed, so many results are kept of those that took at least MIN_KEPT_COMPARISONS."""
+MAX_KEPT_COUNTS = 1_000_000
+"""Limit on the remembered comparisons in which a host had room."""
 POSTPONED = TimeVerdict(0, is_postponed=True)
 
 
@@ -84,37 +86,53 @@ class HostLimits(NamedTuple):
         return replace(task, max_completion_ms=shortest((default_ms, self.strictest.max_ms)))
 
 
-class _HostMisfits(NamedTuple):
-    """The needs that a host with this description cannot meet, each as one bit."""
+class _HostFits(NamedTuple):
+    """What is known of a host with this description. Needs are given by their numbers."""
 
     info: AgentInfo
     total: Resources
-    bits: int
+    misfit_bits: int
+    """Has one bit for each of the needs that the host cannot meet, which is how most comparisons end."""
+    counts: dict[int, int]
+    """How many tasks the host could hold, for the other needs."""
 
 
-class _Misfits:
-    """Which hosts cannot hold which tasks. Most comparisons end that way, and stay true when other hosts come and go.
+class _Fits:
+    """How many tasks of which needs each host could hold. That stays true when other hosts come and go.
 
     So a postponed verdict comes to an end although a pool changes the hosts more often than the verdict takes.
     """
 
     def __init__(self) -> None:
         self._numbers: dict[Needs, int] = {}
-        self._hosts: dict[AgentId, _HostMisfits] = {}
+        self._hosts: dict[AgentId, _HostFits] = {}
+        self._kept_counts = 0
 
-    def bit_of(self, needs: Needs) -> int:
-        if len(self._numbers) >= MAX_KEPT and needs not in self._numbers:
+    def number_of(self, needs: Needs) -> int:
+        has_too_many_needs = len(self._numbers) >= MAX_KEPT and needs not in self._numbers
+        if has_too_many_needs or self._kept_counts >= MAX_KEPT_COUNTS:
             self.clear()
-        return 1 << self._numbers.setdefault(needs, len(self._numbers))
+        return self._numbers.setdefault(needs, len(self._numbers))
 
-    def bits_on(self, host: AgentEntry) -> int:
+    def count_on(self, host: AgentEntry, number: int) -> int | None:
+        """None if the host, as it is now, has not been compared with these needs."""
+        known = self._known_of(host)
+        return 0 if known.misfit_bits >> number & 1 else known.counts.get(number)
+
+    def add(self, host: AgentEntry, number: int, count: int) -> None:
+        known = self._known_of(host)
+        if count:
+            known.counts[number] = count
+            self._kept_counts += 1
+        else:
+            known = known._replace(misfit_bits=known.misfit_bits | 1 << number)
+        self._hosts[host.agent_id] = known
+
+    def _known_of(self, host: AgentEntry) -> _HostFits:
         known = self._hosts.get(host.agent_id)
         if known is None or known.info is not host.info or known.total is not host.total:
-            return 0
-        return known.bits
-
-    def add(self, host: AgentEntry, bit: int) -> None:
-        self._hosts[host.agent_id] = _HostMisfits(host.info, host.total, self.bits_on(host) | bit)
+            return _HostFits(host.info, host.total, 0, {})
+        return known
 
     def keep_only(self, agent_ids: Container[AgentId]) -> None:
         self._hosts = {agent_id: known for agent_id, known in self._hosts.items() if agent_id in agent_ids}
@@ -122,6 +140,7 @@ class _Misfits:
     def clear(self) -> None:
         self._numbers.clear()
         self._hosts.clear()
+        self._kept_counts = 0
 
 
 class TimeLimitTable:
@@ -138,7 +157,7 @@ class TimeLimitTable:
         self._matching = matching
         self._compared = 0
         self._rooms: dict[Needs, dict[str, int]] = {}
-        self._misfits = _Misfits()
+        self._fits = _Fits()
 
     def load(self, limits: Sequence[TimeLimit]) -> None:
         """Replace all limits."""
@@ -154,7 +173,7 @@ class TimeLimitTable:
         if not has_changed or len(self._rooms) > MAX_KEPT:
             self._rooms.clear()
         if not has_changed:
-            self._misfits.clear()
+            self._fits.clear()
         return has_changed
 
     def _index_hosts(self) -> None:
@@ -164,7 +183,7 @@ class TimeLimitTable:
             self._known_hosts = hosts
             self._has_changed = True
             self._rooms.clear()
-            self._misfits.keep_only(self._agents)
+            self._fits.keep_only(self._agents)
             self._hosts = {}
             for agent in agents:
                 self._hosts.setdefault(_membership_of(agent.info), []).append(agent)
@@ -260,18 +279,19 @@ class TimeLimitTable:
         request = Request.of(needs.demand())
         checked = request.without_conditions()
         peers = Peers(request)
-        bit = self._misfits.bit_of(needs)
+        number = self._fits.number_of(needs)
         room = 0
         for host in self._matching.select(hosts, request.conditions):
-            if self._misfits.bits_on(host) & bit:
-                continue
+            count = self._fits.count_on(host, number)
+            if count is None:
+                self._compared += 1
+                result = host.fit_when_empty(checked, peers)
+                count = result.count
+                depends_on_others = bool(request.relations) if count else result.reason is Misfit.RELATION
+                if not depends_on_others:
+                    self._fits.add(host, number, count)
 
-            self._compared += 1
-            result = host.fit_when_empty(checked, peers)
-            if not result.count and result.reason is not Misfit.RELATION:  # a relation depends on the other hosts
-                self._misfits.add(host, bit)
-
-            room += result.count
+            room += count
             if room >= needs.together:
                 return needs.together
         return room

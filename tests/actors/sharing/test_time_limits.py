@@ -284,6 +284,20 @@ def test_a_postponed_job_starts_although_hosts_keep_joining(monkeypatch: pytest.
     assert rows(sim, "tasks", framework_id=job, state="RUNNING")
 
 
+def test_a_postponed_job_that_fits_everywhere_starts_although_hosts_keep_joining(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(time_limits, "MAX_COMPARED", 6)
+    sim = partitioned(*SHORT)
+
+    job = submit(sim, "batch", batch(*({"mem": 32 + number} for number in range(8))))
+    for _ in range(12):
+        sim.add_agent("cpus:1;mem:64", {"partition": "debug"})
+        sim.run(0.8)
+
+    assert rows(sim, "tasks", framework_id=job, state="RUNNING")
+
+
 def test_a_job_that_declares_fewer_tasks_is_not_postponed_again(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = partitioned(*SHORT)
     job = submit(sim, "batch", batch({"instances": 4, "command": ["sleep", "20"]}))

@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ....isolation.confinement.syscalls import sync_file_system
-from ....isolation.inside import closed_after
 from ....isolation.launcher.process_tree import boot_id
 from .eviction import UV_CACHE, locked, remove_uv_cache
 
@@ -22,23 +21,36 @@ from .eviction import UV_CACHE, locked, remove_uv_cache
 def writing_durably(directory: Path) -> Iterator[None]:
     """Let the block write to an environment and to uv's cache. Both are on disk afterwards. Raises OSError."""
     uv_cache = directory.with_name(UV_CACHE)
-    notes = uv_cache / f".unsynced-{os.uname().nodename}"  # other hosts may share the home
-    if _has_note_of_earlier_boot(notes):
+    notes = uv_cache / ".unsynced"
+    if _has_abandoned_note(notes):
         with locked(uv_cache, fcntl.LOCK_EX):
-            if _has_note_of_earlier_boot(notes):  # or another build has dropped the cache meanwhile
+            if _has_abandoned_note(notes):  # or another build has dropped the cache meanwhile
                 remove_uv_cache(directory.parent)
 
     with locked(uv_cache, fcntl.LOCK_SH):
         notes.mkdir(parents=True, exist_ok=True)
         note = notes / f"{boot_id()}.{directory.name}"
         with note.open("w") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)  # for other hosts that share the home
             os.fsync(file.fileno())
+            try:
+                yield
+            finally:  # a failed build has added to uv's cache too
+                sync_file_system(file.fileno())  # one call, where a large environment would need 50,000 of fsync
+                note.unlink()
 
-        yield
-        with closed_after(os.open(directory, os.O_RDONLY)) as descriptor:
-            sync_file_system(descriptor)  # one call, where a large environment would need 50,000 of fsync
-        note.unlink()
+
+def _has_abandoned_note(notes: Path) -> bool:
+    """Whether a build of an earlier boot, or of another host, has ended before its files were on disk."""
+    if not notes.exists():
+        return False
+    return any(_is_abandoned(note) for note in notes.iterdir() if not note.name.startswith(boot_id()))
 
 
-def _has_note_of_earlier_boot(notes: Path) -> bool:
-    return notes.exists() and any(not note.name.startswith(boot_id()) for note in notes.iterdir())
+def _is_abandoned(note: Path) -> bool:
+    try:
+        with note.open() as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except (BlockingIOError, FileNotFoundError):  # its build runs, or has just ended
+        return False
+    return True

@@ -1,5 +1,6 @@
 """A host that loses its power during a build, or just after one, still has working environments."""
 
+import contextlib
 import os
 import subprocess
 from collections.abc import Iterator
@@ -10,6 +11,7 @@ import pytest
 from mesos_actor.features.calls.shell import building, power_cuts
 from mesos_actor.features.calls.shell.caches import directory_of
 from mesos_actor.features.calls.shell.environments import describe_environment
+from mesos_actor.features.calls.shell.eviction import UV_CACHE
 from tests.cluster.loop_disks import LoopDisk
 from tests.features.calls.shell.wheels import write_wheel
 
@@ -61,13 +63,37 @@ def test_a_build_takes_no_file_that_a_power_cut_has_emptied(disk: LoopDisk, monk
         for path in disk.directory.glob("mesos-actor/environments/uv/wheels-*/**/*.rev"):
             with path.open() as file:
                 os.fsync(file.fileno())
-        cut_power(disk)
         raise SystemExit
 
+    system, _, *others = os.uname()
+    earlier_names = os.uname_result((system, "former-name", *others))
     with monkeypatch.context() as earlier_boot:
         earlier_boot.setattr(power_cuts, "boot_id", lambda: "earlier")
         earlier_boot.setattr(power_cuts, "sync_file_system", lose_power)
+        earlier_boot.setattr(os, "uname", lambda: earlier_names)
         with pytest.raises(SystemExit):
             build_solver()
+    cut_power(disk)
 
     assert ask_solver(build_solver()) == "42\n"
+
+
+@pytest.mark.usefixtures("disk")
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_running_or_failed_build_of_another_host_does_not_cost_the_shared_cache(
+    monkeypatch: pytest.MonkeyPatch, has_failed: bool
+) -> None:
+    directory = build_solver()
+    cached = set(directory.with_name(UV_CACHE).glob("wheels-*"))
+
+    with contextlib.suppress(LookupError), contextlib.ExitStack() as other_host:
+        with monkeypatch.context() as there:
+            there.setattr(power_cuts, "boot_id", lambda: "other")
+            other_host.enter_context(power_cuts.writing_durably(directory))
+        if has_failed:
+            raise LookupError
+        with power_cuts.writing_durably(directory):
+            pass
+
+    with power_cuts.writing_durably(directory):
+        assert cached and all(path.exists() for path in cached)

@@ -19,7 +19,7 @@ import contextlib
 import filecmp
 import os
 import shutil
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -295,6 +295,8 @@ class _BatchFiles:
         self.forgotten: list[AttemptOutput] = []
         #: How many other instances should have a task, and have none.
         self.never_run = 0
+        #: How many instances of a finished batch have tasks, of which none is known to have finished.
+        self.unconfirmed = 0
         self.deliveries = Deliveries(batch["framework_id"])
 
     async def find_parts(self, client: Client, rerun: set[str]) -> set[str]:
@@ -309,7 +311,10 @@ class _BatchFiles:
         self.outdated = [part for part in parts if part.instance in rerun]
         lacks_success = _has_succeeded(self.batch) and bool(_find_unfinished(tasks))
         if is_over(self.batch) and (unknown or lacks_success):
-            forgotten = await _forgotten_parts(client, self.plan, self.items, self.batch, tasks)
+            successes = await _read_successes(client, self.batch)
+            if successes is None and lacks_success:
+                self.unconfirmed = len({instance_of(task["task_id"]) for task in _find_unfinished(tasks)} - rerun)
+            forgotten = _forgotten_parts(successes or (), self.plan, self.items, self.batch, tasks)
             self.forgotten = [part for part in forgotten if part.instance not in rerun]
             known = {instance_of(task["task_id"]) for task in tasks}
             self.never_run = unknown - len({part.instance for part in forgotten} - known)
@@ -503,6 +508,10 @@ class _Fetcher:
                 self._add_problem(part, ResultLost(FORGOTTEN))
         if files.never_run > 0 and files.batch.get("outcome") == "finished":
             self._problems.append(f"the cluster remembers no task of {files.never_run} instances; were they cancelled?")
+        if files.unconfirmed and files.plan.fetched:
+            self._problems.append(
+                f"the cluster shows no success of {files.unconfirmed} instances; were they cancelled?"
+            )
 
     async def _fetch_in_place(self, path: Path, parts: list[AttemptOutput]) -> None:
         last = parts[-1]
@@ -674,15 +683,15 @@ async def _instances_without_sandbox(client: Client, attempts: Sequence[JobRow])
     return [name for name, task in finished.items() if task["container_id"] in recorded or not task["agent_address"]]
 
 
-async def _forgotten_parts(
-    client: Client, plan: OutputPlan, items: Items, batch: JobRow, tasks: list[TaskRow]
+def _forgotten_parts(
+    successes: Iterable[str], plan: OutputPlan, items: Items, batch: JobRow, tasks: list[TaskRow]
 ) -> list[AttemptOutput]:
     """Return the parts of the instances that have finished by the batch's own records, and of which the cluster knows
     no finished task. A backup has those records, but neither the tasks nor their saved files."""
     known = {instance_of(task["task_id"]) for task in tasks if task["state"] == TaskState.FINISHED}
 
     parts: list[AttemptOutput] = []
-    for task_id in await _read_successes(client, batch):
+    for task_id in successes:
         place = _read_task_id(plan, task_id)
         if place is None or instance_of(task_id) in known:
             continue
@@ -692,12 +701,12 @@ async def _forgotten_parts(
     return sorted(parts, key=lambda part: (part.directory, part.name))
 
 
-async def _read_successes(client: Client, batch: JobRow) -> set[str]:
-    """Return the ids of the tasks that have finished by the batch's own records."""
+async def _read_successes(client: Client, batch: JobRow) -> set[str] | None:
+    """Return the ids of the tasks that have finished by the batch's own records; None if these cannot be read."""
     try:
         submission, kept = await read_log(client, batch["framework_id"])
     except InvalidInput:  # not everybody who may fetch a batch's files may read its records
-        return set()
+        return None
 
     state = BatchState(batch_spec(with_changes(submission.spec, kept)), kept)
     task_ids = set[str]()
@@ -756,8 +765,9 @@ async def _mark_successes(client: Client, batch: JobRow, tasks: list[TaskRow]) -
 
     successes = await _read_successes(client, batch)
     for task in unsettled:
-        # Without the records, the newest attempt is taken, since the batch would have repeated a lost task.
-        if task["task_id"] in successes or not successes:
+        # Without its host a task has only the files that were saved at its success, so a wrong guess fetches nothing.
+        has_finished = not task["agent_address"] if successes is None else task["task_id"] in successes
+        if has_finished:
             task["state"] = TaskState.FINISHED
             task["updated_us"] = batch.get("since_us", task["updated_us"])
 

@@ -122,6 +122,10 @@ def test_a_result_is_fetched_although_a_new_leader_has_not_heard_of_its_tasks_en
     async def copy_out(sandbox: Any, _source: str, target: str, *, is_exact: bool) -> None:
         Path(target).write_text(sandbox.task_id)
 
+    async def read_successes(*_arguments: object) -> set[str]:
+        return {"t.0", "t.1"}
+
+    monkeypatch.setattr(output_files, "_read_successes", read_successes)
     monkeypatch.setattr(output_files, "copy_out", copy_out)
     cluster.plan = {"fetched": {"t": [["result", f"{cluster.directory}/result-%a"]]}}
     cluster.tasks = [task("t.0"), task("t.0.1", state)]  # a replacement that was not needed after all
@@ -146,6 +150,18 @@ def test_an_earlier_attempt_does_not_pass_for_a_success_that_the_cluster_does_no
 
     assert not cluster.fetch()
     assert "its task has finished, but the cluster no longer has that task" in caplog.text
+
+
+@pytest.mark.parametrize("state", ["FAILED", "KILLED", "RUNNING"])
+def test_whoever_may_not_read_the_records_is_told_that_a_success_is_not_known(
+    cluster: Cluster, caplog: pytest.LogCaptureFixture, state: str
+) -> None:
+    cluster.plan = {"fetched": {"t": [["result", f"{cluster.directory}/result-%a"]]}}
+    cluster.tasks = [task("t.0", state)]
+
+    assert not cluster.fetch()
+    assert "the cluster shows no success of 1 instances" in caplog.text
+    assert "result-0" not in cluster.files()
 
 
 def test_a_batch_with_another_ones_label_writes_nothing(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:

@@ -24,7 +24,7 @@ place of the leader's, because ours survive the leader.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, NewType, TypeAlias
 
 ClusterId = NewType("ClusterId", str)
@@ -204,6 +204,17 @@ def possible_owners(volume_id: str) -> list[str]:
     if not parts[-1].isdecimal():
         return []
     return [".".join(parts[:count]) for count in range(len(parts) - 2, 0, -1)]
+
+
+def choose_owner(volume_id: str, volume_names: Mapping[str, Collection[str]]) -> str:
+    """Return the service of a volume, given the volume names of each service of its role; empty if it has none.
+
+    If no service declares the volume, as after an update that dropped it, the longest possible name counts.
+    """
+    names = [name for name in possible_owners(volume_id) if name in volume_names]
+    stem, _, _ = volume_id.rpartition(".")
+    declaring = [name for name in names if stem.removeprefix(f"{name}.") in volume_names[name]]
+    return next(iter(declaring or names), "")
 
 
 def dns_name(name: str) -> str:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import FrameworkId, dns_name, possible_owners
-from ...protocol.messages.jobs import is_batch
+from ...protocol.ids import FrameworkId, choose_owner, dns_name, possible_owners
+from ...protocol.messages.jobs import Progress, is_batch
 from ...protocol.messages.operations import MovedRoom, VolumeMove
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Resource, Resources, port_resources, total
@@ -56,12 +56,15 @@ def ports_on_target(cluster: ClusterState, target: AgentEntry, volume: Resource)
 
 def find_owner(cluster: ClusterState, volume: Resource) -> FrameworkEntry | None:
     """Return the service whose copy has this volume; None if there is no such service."""
+    services: dict[str, FrameworkEntry] = {}
     for name in possible_owners(volume.volume_id):
         for framework_id in sorted(cluster.services.intersection(cluster.framework_index.named(dns_name(name)))):
             service = cluster.frameworks[framework_id]
             if service.info.name == name and volume.role in service.info.roles:
-                return service
-    return None
+                services.setdefault(name, service)
+
+    volume_names = {name: (service.progress or Progress()).volume_names for name, service in services.items()}
+    return services.get(choose_owner(volume.volume_id, volume_names))
 
 
 def check_room(

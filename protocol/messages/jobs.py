@@ -370,6 +370,8 @@ class Progress(Value, frozen=True):
     """A service's copies that a drain has stopped within the minimum."""
     slow_stop: Id[str] = ""
     """Tells of a copy that was killed at the end of its `kill_grace`."""
+    volume_names: Few[Id[str]] = ()
+    """The names in a service's tables `volume`."""
 
     def counts(self) -> ProgressCounts:
         """Return the numbers that a job's row has."""

@@ -12,7 +12,7 @@ from ....features.jobs.specs.services import ServiceSpec
 from ....features.jobs.summary import submitted_kind
 from ....protocol import instructions
 from ....protocol.errors import InvalidInput
-from ....protocol.ids import possible_owners
+from ....protocol.ids import choose_owner, possible_owners
 from ....protocol.messages.operations import MoveVolume
 from ....protocol.resources.bundle import MIB, Resources, port_resources, total
 from ....protocol.rows.hosts import HostRow
@@ -43,22 +43,32 @@ def _find_services(cluster: Connection, volume: Row) -> list[Row]:
     rows: list[JobRow] = []
     for name in possible_owners(volume["volume_id"]):
         named = cluster.query("frameworks", {"name": name})
-        rows = [row for row in named if _is_service(row) and volume["role"] in row["roles"]]
-        if rows:
-            break
-    for framework_id in {user["framework_id"] for user in volume["used_by"]}:
+        rows += [row for row in named if volume["role"] in row["roles"]]
+    user_ids = {user["framework_id"] for user in volume["used_by"]}
+    for framework_id in user_ids:
         rows += cluster.query("frameworks", {"framework_id": framework_id})
 
     service_ids = {row["framework_id"] for row in rows if _is_service(row)}
-    return [jobs.instruct(cluster, framework_id, instructions.Show()) for framework_id in sorted(service_ids)]
+    services = [jobs.instruct(cluster, framework_id, instructions.Show()) for framework_id in sorted(service_ids)]
+    owner = _owner_among(services, volume)
+    return [service for service in services if service["name"] == owner or service["framework_id"] in user_ids]
+
+
+def _owner_among(services: Sequence[Row], volume: Row) -> str:
+    volume_names = {service["name"]: [table.name for table in _spec_of(service).volumes] for service in services}
+    return choose_owner(volume["volume_id"], volume_names)
 
 
 def _is_service(framework: JobRow) -> bool:
     return framework["state"] != "removed" and submitted_kind(framework) == "service"
 
 
+def _spec_of(service: Row) -> ServiceSpec:
+    return msgspec.convert(service["spec"], ServiceSpec)
+
+
 def _shape_of(service: Row) -> Resources:
-    spec = msgspec.convert(service["spec"], ServiceSpec)
+    spec = _spec_of(service)
     return spec.total_resources("service") + port_resources(spec.fixed_ports())
 
 
@@ -68,8 +78,7 @@ def _check_constraints(cluster: Connection, services: Sequence[Row], volume: Row
     site = site_of_row(target)
     sites = {host["agent_id"]: site_of_row(host) for host in cluster.query("agents")}
     task_ids = {user["task_id"] for user in volume["used_by"]}
-    names = {service["name"] for service in services}
-    owner = next((name for name in possible_owners(volume["volume_id"]) if name in names), "")
+    owner = _owner_among(services, volume)
     _, _, index = volume["volume_id"].rpartition(".")
     for service in services:
         staying = [copy for copy in service["copies"] if copy["task_id"] not in task_ids]

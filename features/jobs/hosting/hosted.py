@@ -146,6 +146,7 @@ def _service_progress(service: Service, now_us: int) -> Progress:
         per_host=per_host,
         excused=state.count_excused(),
         slow_stop=_cut(service.slow_stop_text()),
+        volume_names=tuple(table.name for table in state.spec.volumes[:MAX_FEW]),
         restarts=state.crashes.count_last_day(now_us),
         constraints=constraints if state.spec.uses_volumes else (),
     )

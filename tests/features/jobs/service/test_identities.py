@@ -163,6 +163,24 @@ def test_a_move_leaves_the_volume_of_a_service_whose_name_begins_alike() -> None
     assert scene.stopped("db.logs") == []
 
 
+def test_a_move_takes_a_volume_whose_name_continues_another_services_name() -> None:
+    scene = StoreScene()
+    source = scene.host_of(0)
+    target = scene.spare_host()
+    here = [f"hostname=={source.name}"]
+    scene.apply("shop.logs", volume=VOLUME, constraints=here)
+    scene.apply("shop", volume=VOLUME | {"name": "logs.x"}, constraints=here)
+    scene.apply("shop", volume=VOLUME | {"name": "logs.x"})
+    order = MoveVolume(OperationId("m"), "shop", "shop.logs.x.0", source.agent_id, target.agent_id)
+
+    assert ask(scene.sim, order, "cluster").text == ""
+    scene.sim.run(60)
+
+    homes = {row["volume_id"]: row["agent_id"] for row in rows(scene.sim, "volumes")}
+    assert (homes["shop.logs.x.0"], homes["shop.logs.data.0"]) == (target.agent_id, source.agent_id)
+    assert scene.stopped("shop.logs") == []
+
+
 def test_a_move_obeys_the_constraints_of_a_stopped_service_with_a_dot_in_its_name() -> None:
     scene = StoreScene()
     source = scene.host_of(0)

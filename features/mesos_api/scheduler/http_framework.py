@@ -63,7 +63,7 @@ from ....protocol.messages.values import DEFAULT_REFUSE_MS, MAX_REFUSE_MS, Filte
 from ....protocol.resources.bundle import Resources, total
 from ....protocol.resources.operations import ResourceOperation
 from ....protocol.senders import Sender
-from ....protocol.task_state import LATEST_STATE, Reason, Source, TaskState
+from ....protocol.task_state import LATEST_STATE, TERMINAL, Reason, Source, TaskState
 from ..conversion.container_translation import ignored_fields
 from ..conversion.mesos_names import as_in_mesos
 from ..conversion.operations import KINDS, operation_of, status_event
@@ -85,7 +85,7 @@ from ..conversion.translation import (
     wait_status,
 )
 from .inverse_offers import InverseOfferBook
-from .live_tasks import LiveTasks
+from .live_tasks import MAX_TASKS, LiveTasks
 from .subscription_rules import EXCLUDED, MAX_CONSTRAINTS, OfferConstraints, SubscribeRequest, subscription_error
 from .task_groups import group_of, offered_task
 from .task_sizes import TOO_SMALL, OfferFilters, requested_sizes
@@ -473,6 +473,7 @@ class HttpFramework(Actor):
     @handles(AgentLost, sender=Sender.ANYBODY)
     def on_agent_lost(self, ctx: Context, sender: Address, message: AgentLost) -> None:
         self.agent_addresses.pop(message.agent_id, None)
+        self.updates.tell_withheld_ends(ctx, message.agent_id)
         self.events(ctx, {"type": "FAILURE", "failure": {"agent_id": {"value": message.agent_id}}})
 
     @handles(ExecutorLost, sender=Sender.ANYBODY)
@@ -509,19 +510,33 @@ class UpdateQueue:
         #: sent but unacknowledged updates with their send times, by uuid
         self._told: dict[bytes, tuple[Status, int]] = {}
         self._repeat_armed = False
+        #: ends that only the leader has reported; the client gets the agent's own update instead, unless that is lost
+        self._withheld: dict[TaskId, Status] = {}
 
     def _tell_unreliable(self, ctx: Context, status: Status) -> None:
         if not status.agent_id:
             status = replace(status, agent_id=self._tasks.agent_of(status.task_id))
         if status.is_reconciled_end:  # Mesos' clients recognize an answer by its reason
             status = replace(status, reason=Reason.RECONCILIATION, message=LATEST_STATE, healthy=None)
+        is_news = status.state in TERMINAL and bool(self._tasks.agent_of(status.task_id))
+        if is_news and len(self._withheld) < MAX_TASKS:
+            self._withheld[status.task_id] = status
         if not self._tasks.update(status):
             return
 
         waiting = self._updates.get(status.task_id)
         if status.reason is Reason.RECONCILIATION and status.state not in LOST_STATES and waiting:
             status = replace(status, state=waiting[0].state)  # as in Mesos: the unacknowledged state
+        if status.state in TERMINAL:
+            self._withheld.pop(status.task_id, None)
         self._proxy.tell_status(ctx, status)
+
+    def tell_withheld_ends(self, ctx: Context, agent_id: AgentId) -> None:
+        """Deliver the ends of the tasks of a lost agent, which can no longer send its own updates."""
+        for status in [status for status in self._withheld.values() if status.agent_id == agent_id]:
+            del self._withheld[status.task_id]
+            self._tasks.forget(status.task_id)
+            self._proxy.tell_status(ctx, status)
 
     def add(self, ctx: Context, status: Status) -> None:
         """Deliver a status update. A reliable update waits until the task's earlier ones are acknowledged."""
@@ -537,6 +552,8 @@ class UpdateQueue:
         starts = status.state is TaskState.RUNNING and (self._is_known or self._tasks.is_staging(status.task_id))
         status = self._tasks.with_notice(status)
         self._tasks.update(status)
+        if status.state in TERMINAL:
+            self._withheld.pop(status.task_id, None)
         waiting = self._updates.setdefault(status.task_id, deque())
         if starts and not (waiting or status.executor_id or status.changed_check):
             waiting.append(replace(status, state=TaskState.STARTING, message="", update_id=status.update_id + STARTING))

@@ -114,6 +114,11 @@ class LiveTasks:
             return [*kills, Reconcile(framework_id, tasks)]
         return []
 
+    def forget(self, task_id: TaskId) -> None:
+        """Stop tracking a task that has ended."""
+        for table in (self._tasks, self._unconfirmed, self._kills, self._notices):
+            table.pop(task_id, None)
+
     def update(self, status: Status) -> bool:
         """Record a status. Returns False for an answer to the gateway's Reconcile that the client does not need."""
         task_id = status.task_id
@@ -132,9 +137,7 @@ class LiveTasks:
             return True  # a second launch with the id of a running task was refused
         self._unconfirmed.pop(task_id, None)
         if state in TERMINAL or state is TaskState.UNKNOWN:
-            self._tasks.pop(task_id, None)
-            self._kills.pop(task_id, None)
-            self._notices.pop(task_id, None)
+            self.forget(task_id)
         elif task_id in self._tasks or len(self._tasks) < MAX_TASKS:
             self._tasks[task_id] = (status.agent_id, state)
         return True

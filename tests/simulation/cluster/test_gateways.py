@@ -12,8 +12,8 @@ from mesos_actor.actors.master_parts.frameworks import Frameworks
 from mesos_actor.features.gateway.mirroring import feed
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredState
 from mesos_actor.features.mesos_api.master import event_streams
-from mesos_actor.features.mesos_api.scheduler import admission
-from mesos_actor.features.mesos_api.scheduler.http_framework import HttpFramework
+from mesos_actor.features.mesos_api.scheduler import admission, live_tasks
+from mesos_actor.features.mesos_api.scheduler.http_framework import HttpFramework, UpdateQueue
 from mesos_actor.features.mesos_api.scheduler.live_tasks import LiveTasks
 from mesos_actor.simulation.cluster.interfaces.gateway import JSON
 from mesos_actor.simulation.cluster.interfaces.mesos_user import HttpScheduler
@@ -94,6 +94,25 @@ def test_a_call_that_the_link_drops_is_repeated(monkeypatch: pytest.MonkeyPatch,
         assert not client.call(kind, task_id={"value": "t"}).all(event)
 
     assert client.wait(31).all(event)
+
+
+@pytest.mark.parametrize("acknowledges", [False, True])
+@pytest.mark.parametrize("is_in_doubt", [False, True])
+def test_a_lost_end_is_told_when_its_host_is_given_up(
+    monkeypatch: pytest.MonkeyPatch, acknowledges: bool, is_in_doubt: bool
+) -> None:
+    client = Client().having(acknowledges=acknowledges).subscribe().launch("sleep 2")
+    with monkeypatch.context() as patch:
+        patch.setattr(UpdateQueue, "add", lambda *_: None)
+        client.wait(3)
+    client.sim.agents[0].crash()
+    if is_in_doubt:
+        monkeypatch.setattr(live_tasks, "SWEEPS_PER_FULL", 1)
+
+    states = client.wait(120).all("UPDATE", "state")
+
+    assert states.count("TASK_FINISHED") == 1
+    assert "TASK_LOST" not in states
 
 
 def test_a_reconciliation_without_room_is_repeated_as_an_implicit_one(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -29,9 +30,8 @@ def writing_durably(directory: Path) -> Iterator[None]:
 
     with locked(uv_cache, fcntl.LOCK_SH):
         notes.mkdir(parents=True, exist_ok=True)
-        note = notes / f"{boot_id()}.{directory.name}"
+        note = notes / f"{boot_id()}.{directory.name}.{os.uname().nodename}"
         with note.open("w") as file:
-            fcntl.flock(file, fcntl.LOCK_EX)  # for other hosts that share the home
             os.fsync(file.fileno())
             try:
                 yield
@@ -41,16 +41,18 @@ def writing_durably(directory: Path) -> Iterator[None]:
 
 
 def _has_abandoned_note(notes: Path) -> bool:
-    """Whether a build of an earlier boot, or of another host, has ended before its files were on disk."""
-    if not notes.exists():
-        return False
-    return any(_is_abandoned(note) for note in notes.iterdir() if not note.name.startswith(boot_id()))
+    """Whether a build of an earlier boot has ended before its files were on disk."""
+    return notes.exists() and any(map(_is_abandoned, notes.iterdir()))
 
 
 def _is_abandoned(note: Path) -> bool:
-    try:
-        with note.open() as file:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except (BlockingIOError, FileNotFoundError):  # its build runs, or has just ended
+    """Other hosts may share the home. A host of another name may also be this host, before it was renamed."""
+    boot, _, hostname = note.name.split(".", 2)
+    if boot == boot_id():
         return False
-    return True
+
+    booted_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+    try:
+        return hostname == os.uname().nodename or note.stat().st_mtime < booted_s
+    except FileNotFoundError:  # its build has just ended
+        return False

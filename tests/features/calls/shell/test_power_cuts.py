@@ -57,7 +57,16 @@ def test_a_new_environment_outlives_a_power_cut(disk: LoopDisk) -> None:
     assert ask_solver(build_solver()) == "42\n"
 
 
-def test_a_build_takes_no_file_that_a_power_cut_has_emptied(disk: LoopDisk, monkeypatch: pytest.MonkeyPatch) -> None:
+def act_as(monkeypatch: pytest.MonkeyPatch, boot: str, hostname: str) -> None:
+    system, _, *others = os.uname()
+    monkeypatch.setattr(power_cuts, "boot_id", lambda: boot)
+    monkeypatch.setattr(os, "uname", lambda: os.uname_result((system, hostname, *others)))
+
+
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_a_build_takes_no_file_that_a_power_cut_has_emptied(
+    disk: LoopDisk, monkeypatch: pytest.MonkeyPatch, is_renamed: bool
+) -> None:
     def lose_power(_descriptor: int) -> None:
         # uv's index has reached the disk, as it may at any time, and the unpacked wheel has not.
         for path in disk.directory.glob("mesos-actor/environments/uv/wheels-*/**/*.rev"):
@@ -65,15 +74,15 @@ def test_a_build_takes_no_file_that_a_power_cut_has_emptied(disk: LoopDisk, monk
                 os.fsync(file.fileno())
         raise SystemExit
 
-    system, _, *others = os.uname()
-    earlier_names = os.uname_result((system, "former-name", *others))
     with monkeypatch.context() as earlier_boot:
-        earlier_boot.setattr(power_cuts, "boot_id", lambda: "earlier")
+        act_as(earlier_boot, "earlier", "former-name" if is_renamed else os.uname().nodename)
         earlier_boot.setattr(power_cuts, "sync_file_system", lose_power)
-        earlier_boot.setattr(os, "uname", lambda: earlier_names)
         with pytest.raises(SystemExit):
             build_solver()
     cut_power(disk)
+    (note,) = disk.directory.glob("mesos-actor/environments/uv/.unsynced/*")
+    if is_renamed:
+        os.utime(note, (0, 0))  # before this machine's boot
 
     assert ask_solver(build_solver()) == "42\n"
 
@@ -88,7 +97,7 @@ def test_a_running_or_failed_build_of_another_host_does_not_cost_the_shared_cach
 
     with contextlib.suppress(LookupError), contextlib.ExitStack() as other_host:
         with monkeypatch.context() as there:
-            there.setattr(power_cuts, "boot_id", lambda: "other")
+            act_as(there, "other", "other.example")
             other_host.enter_context(power_cuts.writing_durably(directory))
         if has_failed:
             raise LookupError

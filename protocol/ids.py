@@ -206,14 +206,19 @@ def possible_owners(volume_id: str) -> list[str]:
     return [".".join(parts[:count]) for count in range(len(parts) - 2, 0, -1)]
 
 
+def is_declared(volume_id: str, service: str, volume_names: Collection[str]) -> bool:
+    """Return whether a copy of the service with these volume names has a volume of this id."""
+    stem, _, _ = volume_id.rpartition(".")
+    return any(stem == f"{service}.{name}" for name in volume_names)
+
+
 def choose_owner(volume_id: str, volume_names: Mapping[str, Collection[str]]) -> str:
     """Return the service of a volume, given the volume names of each service of its role; empty if it has none.
 
     If no service declares the volume, as after an update that dropped it, the longest possible name counts.
     """
     names = [name for name in possible_owners(volume_id) if name in volume_names]
-    stem, _, _ = volume_id.rpartition(".")
-    declaring = [name for name in names if stem.removeprefix(f"{name}.") in volume_names[name]]
+    declaring = [name for name in names if is_declared(volume_id, name, volume_names[name])]
     return next(iter(declaring or names), "")
 
 

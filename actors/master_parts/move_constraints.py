@@ -10,7 +10,7 @@ from ...protocol.resources.bundle import Resource
 from ..constraints import Site, check_move_target
 from ..leader_state.cluster_state import ClusterState
 from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from .move_rooms import find_owner
+from .move_rooms import find_owner, find_possible_owners
 
 
 def check_constraints(cluster: ClusterState, target: AgentEntry, volume: Resource, tasks: Sequence[TaskEntry]) -> None:
@@ -19,6 +19,9 @@ def check_constraints(cluster: ClusterState, target: AgentEntry, volume: Resourc
     candidates = {task.framework_id for task in tasks}
     if owner := find_owner(cluster, volume):
         candidates.add(owner.framework_id)
+    # Until a service has reported, its volumes may pass for those of a service with a similar name.
+    possible = find_possible_owners(cluster, volume).values()
+    candidates |= {service.framework_id for service in possible if service.progress is None}
 
     site = cluster.scheduling.state.hosts[target.agent_id].spec.site
     for framework_id in sorted(candidates & cluster.services):

@@ -56,15 +56,20 @@ def ports_on_target(cluster: ClusterState, target: AgentEntry, volume: Resource)
 
 def find_owner(cluster: ClusterState, volume: Resource) -> FrameworkEntry | None:
     """Return the service whose copy has this volume; None if there is no such service."""
+    services = find_possible_owners(cluster, volume)
+    volume_names = {name: (service.progress or Progress()).volume_names for name, service in services.items()}
+    return services.get(choose_owner(volume.volume_id, volume_names))
+
+
+def find_possible_owners(cluster: ClusterState, volume: Resource) -> dict[str, FrameworkEntry]:
+    """Return the services of the volume's role whose names suit its id, by name."""
     services: dict[str, FrameworkEntry] = {}
     for name in possible_owners(volume.volume_id):
         for framework_id in sorted(cluster.services.intersection(cluster.framework_index.named(dns_name(name)))):
             service = cluster.frameworks[framework_id]
             if service.info.name == name and volume.role in service.info.roles:
                 services.setdefault(name, service)
-
-    volume_names = {name: (service.progress or Progress()).volume_names for name, service in services.items()}
-    return services.get(choose_owner(volume.volume_id, volume_names))
+    return services
 
 
 def check_room(

@@ -12,7 +12,7 @@ from ....features.jobs.specs.services import ServiceSpec
 from ....features.jobs.summary import submitted_kind
 from ....protocol import instructions
 from ....protocol.errors import InvalidInput
-from ....protocol.ids import choose_owner, possible_owners
+from ....protocol.ids import choose_owner, is_declared, possible_owners
 from ....protocol.messages.operations import MoveVolume
 from ....protocol.resources.bundle import MIB, Resources, port_resources, total
 from ....protocol.rows.hosts import HostRow
@@ -41,21 +41,36 @@ def move_volume(cluster: Connection, volume: Row, target: HostRow, *, keeps_port
 def _find_services(cluster: Connection, volume: Row) -> list[Row]:
     """Return the state of the services that use the volume, and of its own service even if that is down."""
     rows: list[JobRow] = []
-    for name in possible_owners(volume["volume_id"]):
-        named = cluster.query("frameworks", {"name": name})
-        rows += [row for row in named if volume["role"] in row["roles"]]
-    user_ids = {user["framework_id"] for user in volume["used_by"]}
-    for framework_id in user_ids:
+    for framework_id in sorted({user["framework_id"] for user in volume["used_by"]}):
         rows += cluster.query("frameworks", {"framework_id": framework_id})
 
-    service_ids = {row["framework_id"] for row in rows if _is_service(row)}
-    services = [jobs.instruct(cluster, framework_id, instructions.Show()) for framework_id in sorted(service_ids)]
-    owner = _owner_among(services, volume)
-    return [service for service in services if service["name"] == owner or service["framework_id"] in user_ids]
+    services = _show_services(cluster, rows) + _find_owner(cluster, volume)
+    return list({service["framework_id"]: service for service in services}.values())
+
+
+def _find_owner(cluster: Connection, volume: Row) -> list[Row]:
+    """Return the state of the volume's own service, if it has one. No more schedulers are asked than necessary."""
+    candidates: list[Row] = []
+    for name in possible_owners(volume["volume_id"]):
+        named = cluster.query("frameworks", {"name": name})
+        candidates += _show_services(cluster, [row for row in named if volume["role"] in row["roles"]])
+        if any(is_declared(volume["volume_id"], row["name"], _volume_names_of(row)) for row in candidates):
+            break
+
+    owner = _owner_among(candidates, volume)
+    return [service for service in candidates if service["name"] == owner]
+
+
+def _show_services(cluster: Connection, rows: Sequence[JobRow]) -> list[Row]:
+    return [jobs.instruct(cluster, row["framework_id"], instructions.Show()) for row in rows if _is_service(row)]
+
+
+def _volume_names_of(service: Row) -> list[str]:
+    return [table.name for table in _spec_of(service).volumes]
 
 
 def _owner_among(services: Sequence[Row], volume: Row) -> str:
-    volume_names = {service["name"]: [table.name for table in _spec_of(service).volumes] for service in services}
+    volume_names = {service["name"]: _volume_names_of(service) for service in services}
     return choose_owner(volume["volume_id"], volume_names)
 
 

@@ -38,6 +38,17 @@ def test_data_outlives_tasks_frameworks_and_the_agent_until_it_is_destroyed(clus
     assert cluster.rows("resources", reserved="true") == []
 
 
+def test_a_volume_moves_by_its_own_services_constraints_beside_one_of_a_similar_name(cluster: Cluster) -> None:
+    for name, volume, constraints in (("db", "logs.x", []), ("db.logs", "data", ["hostname==h1"])):
+        text = f'name = "{name}"\nrole = "shop"\nshell = "exec sleep 999"\nconstraints = {constraints}\ncpus = 0.1\n'
+        file = cluster.write_file(f"{name}.toml", text + f'volume = {{ name = "{volume}", size = "10MiB" }}\n')
+        cluster.ok("service", "apply", str(file), "--wait")
+    cluster.start_agent("h2", resources="cpus:2;mem:512;disk:100")
+
+    assert "its constraint hostname==h1" in cluster.cli("volume", "move", "db.logs.data.0", "--to", "h2").err
+    assert "db.logs.x.0: on h2" in cluster.ok("volume", "move", "db.logs.x.0", "--to", "h2")
+
+
 def test_a_service_moves_to_a_host_behind_nat_and_back_but_not_against_its_constraints(cluster: Cluster) -> None:
     file = cluster.directory / "db.toml"
     file.write_text(

@@ -9,12 +9,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from mesos_actor.protocol.ids import id_number
-from mesos_actor.simulation.judge.record import JobTrace, Process
+from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Process
 from tests.cluster.separate_hosts import wait_until
 from tests.rig.ledger import count_effects, read_ledger
 from tests.rig.premises import Person
 
 PAGE_ADDRESS = re.compile(r"(http://\S+/page/)\?token=(\S+)")
+HOST_RESTARTED = "the host was restarted while it ran"
+"""An attempt that a power cut has ended is listed as failed, and must have this reason (docs/work/batches.md)."""
 
 
 def _read_indexes(text: str) -> set[int]:
@@ -105,7 +107,10 @@ class Accounts:
         ran = {(process.task_id, process.host, "failed" if process.exit_status else "finished") for process in last}
 
         rows = self._read_page("tasks", job)["rows"]
+        cut_off = {process.task_id for process in self._list_processes(job) if process.ended_by is EndedBy.POWER_CUT}
+        explained = {row["task_id"] for row in rows if row["state"] == "failed" and HOST_RESTARTED in row["message"]}
         ended = (row for row in rows if row["state"] in ("finished", "failed"))
+        ended = (row for row in ended if row["task_id"] not in cut_off & explained)
         shown = {(row["task_id"], self._name_machine(row["host"]), row["state"]) for row in ended}
         if shown != ran:
             yield f"{job.ids[0]}: only the page has {shown - ran}, and only the ledger {ran - shown}"

@@ -21,6 +21,7 @@ from tests.rig.work.routines import Routine
 INSTANCES = 30
 SPARK_PARTS = 12
 MPI_RANKS = 6
+MPI_LIMIT_MINUTES = 2
 CALLS = 60
 WAVE_S = 480
 SESSION_S = 90
@@ -97,16 +98,34 @@ def list_queue(member: Person, _name: str) -> None:
 
 def run_mpi(member: Person, name: str) -> None:
     """It needs most of two hosts at once, among tasks that need one cpu."""
-    options = f"-J {name} -N 2 -n {MPI_RANKS} -t 2 --mem 1G -o results/{name}"
-    member.run(f"sbatch --wait {options} --wrap 'srun ./sum_ranks'")
+    options = f"-J {name} -N 2 -n {MPI_RANKS} -t {MPI_LIMIT_MINUTES} --mem 1G -o results/{name}"
+    line = f"sbatch --wait {options} --wrap 'srun ./sum_ranks'"
+    submitted_s = member.premises.now_s()
+    ended = member.attempt(line)
+    if ended.returncode and _has_timed_out_on_a_failing_host(member, name, submitted_s):
+        ended = member.attempt(line)
+    assert ended.returncode == 0, f"status {ended.returncode}: {ended.stderr}"
 
     output = (member.directory / "results" / name).read_text()
     assert output == f"{MPI_RANKS} ranks add up to {sum(range(MPI_RANKS))}\n", output
 
 
+def _has_timed_out_on_a_failing_host(member: Person, name: str, submitted_s: float) -> bool:
+    """A disk may hang for longer than the job's time limit. That limit holds all the same, as it does in Slurm."""
+    premises = member.premises
+    (job,) = (row for row in member.list_jobs() if row["name"] == name)
+    tasks = member.rows(f"tasks --all {job['framework_id']}")
+    hosts = {task["hostname"] for task in tasks}
+    troubles = (trouble for trouble in premises.record.troubles if trouble.host in hosts)
+    overlaps_s = (min(trouble.end_s, premises.now_s()) - max(trouble.start_s, submitted_s) for trouble in troubles)
+
+    has_timed_out = any("time limit" in task["message"] for task in tasks)
+    return has_timed_out and max(overlaps_s, default=0) > MPI_LIMIT_MINUTES * 60 / 2
+
+
 def run_spark(member: Person, name: str) -> None:
     options = f"--name {name} --properties-file spark.conf --driver-constraint hostname=={STEADY_HOST}"
-    # She holds more than her share of the full cluster, so only the minimum is safe from preemption.
+    # She soon holds more than her share of the full cluster, so only the minimum is safe from preemption.
     executors = "--min-executors 1 --max-executors 2"
     output = member.run(f"mesos-actor-spark-submit {options} {executors} sum_clicks.py {SPARK_PARTS}")
 

@@ -22,5 +22,5 @@ def tree(path: Path) -> ast.Module:
 
 @cache
 def nodes(path: Path) -> list[ast.AST]:
-    """Return all nodes of the file."""
-    return list(ast.walk(tree(path)))
+    """Return the nodes of the file, except for `Load` and its like, which are a third of all and tell nothing alone."""
+    return [node for node in ast.walk(tree(path)) if not isinstance(node, ast.expr_context)]

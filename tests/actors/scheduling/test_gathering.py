@@ -49,6 +49,7 @@ def run_until_room_gathers(sim: SimCluster) -> None:
     sim.run(0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "fair_tasks"),
     [
@@ -162,6 +163,7 @@ def test_nothing_is_kept_for_a_guest_at_the_limit_of_its_quota() -> None:
     assert mean_tasks(sim, 30, of_guest=False) > 5.9
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "quota",
     [
@@ -180,6 +182,7 @@ def test_a_whole_task_gathers_also_in_a_full_cluster_with_quotas(quota: workload
     assert "cpus:3;mem:32MiB (the size of its tasks)" in why(sim, "ann", "ann")[0]["declined"][1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("placement", ["pack", "spread"])
 @pytest.mark.parametrize(
     ("quota", "user"),
@@ -221,6 +224,7 @@ def test_a_guess_in_a_small_quota_pauses_other_teams_only_briefly() -> None:
     assert book.guess_again_us(other) < book.guess_again_us(paused) - 40 * SECOND_US
 
 
+@pytest.mark.slow
 def test_all_guests_of_a_team_together_keep_no_more_than_its_quota() -> None:
     team = (guest(f"user{number}", role="a", way="offer_filters", resources="cpus:4;mem:32") for number in range(3))
     sim = played(0, workload.SetQuota(0, "a", limit_cpus=4), sweep(30), *team, host_count=3)
@@ -254,6 +258,7 @@ def test_a_guess_rents_nothing() -> None:
     assert not sim.cloud.instances
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "quota", [workload.SetQuota(0, "a", limit_cpus=6), workload.SetQuota(0, "a", each_user_cpus=6)], ids=["team", "own"]
 )

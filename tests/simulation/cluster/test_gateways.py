@@ -96,6 +96,7 @@ def test_a_call_that_the_link_drops_is_repeated(monkeypatch: pytest.MonkeyPatch,
     assert client.wait(31).all(event)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("acknowledges", [False, True])
 @pytest.mark.parametrize("is_in_doubt", [False, True])
 def test_a_lost_end_is_told_when_its_host_is_given_up(

@@ -43,6 +43,7 @@ def find_harm(seed: int) -> str:
     return ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_drawn_updates_do_no_harm(seed: int) -> None:
     assert find_harm(seed) == ""

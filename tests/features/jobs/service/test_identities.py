@@ -177,7 +177,8 @@ def test_a_move_takes_a_volume_whose_name_continues_another_services_name() -> N
     scene.sim.run(60)
 
     homes = {row["volume_id"]: row["agent_id"] for row in rows(scene.sim, "volumes")}
-    assert (homes["shop.logs.x.0"], homes["shop.logs.data.0"]) == (target.agent_id, source.agent_id)
+    assert homes["shop.logs.x.0"] == target.agent_id
+    assert homes["shop.logs.data.0"] == source.agent_id
     assert scene.stopped("shop.logs") == []
 
 

@@ -42,7 +42,7 @@ def writing_durably(directory: Path) -> Iterator[None]:
 
 def _has_abandoned_note(notes: Path) -> bool:
     """Whether a build of an earlier boot has ended before its files were on disk."""
-    return notes.exists() and any(map(_is_abandoned, notes.iterdir()))
+    return notes.exists() and any(map(_is_abandoned, notes.glob("*.*.*")))  # NFS leaves files such as .nfs001
 
 
 def _is_abandoned(note: Path) -> bool:

@@ -94,6 +94,7 @@ def test_a_running_or_failed_build_of_another_host_does_not_cost_the_shared_cach
 ) -> None:
     directory = build_solver()
     cached = set(directory.with_name(UV_CACHE).glob("wheels-*"))
+    (directory.with_name(UV_CACHE) / ".unsynced/.nfs001").touch()  # what NFS makes of a file that is deleted while open
 
     with contextlib.suppress(LookupError), contextlib.ExitStack() as other_host:
         with monkeypatch.context() as there:

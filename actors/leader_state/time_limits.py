@@ -16,20 +16,19 @@ The rules, in which 0 means for ever:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol.ids import AgentId, Role, is_sidecar
+from ...protocol.ids import AgentId, FrameworkId, Role, is_sidecar
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit
 from ...protocol.messages.values import AgentInfo, Demand, Offer, Task
-from ...protocol.resources.bundle import Resources
 from ...protocol.validation.quotas import lineage
 from ...protocol.validation.time_limits import FREE_GRACE_MS, TaskSize, exceeds, excess_text, shortest, task_size
 from ..constraints import Constraint, parse_constraint
-from ..scheduling import MatchingHosts, Misfit, Peers, Request
+from ..scheduling import MatchingHosts, Peers, Request
 from .entries import AgentEntry, FrameworkEntry, TimeVerdict
 
 MAX_COMPARED = 5_000
@@ -37,8 +36,6 @@ MAX_COMPARED = 5_000
 MIN_KEPT_COMPARISONS = 50
 MAX_KEPT = 10_000
 """While verdicts are postponed, so many results are kept of those that took at least MIN_KEPT_COMPARISONS."""
-MAX_KEPT_COUNTS = 1_000_000
-"""Limit on the remembered comparisons in which a host had room."""
 POSTPONED = TimeVerdict(0, is_postponed=True)
 
 
@@ -86,61 +83,11 @@ class HostLimits(NamedTuple):
         return replace(task, max_completion_ms=shortest((default_ms, self.strictest.max_ms)))
 
 
-class _HostFits(NamedTuple):
-    """What is known of a host with this description. Needs are given by their numbers."""
+class _Count(NamedTuple):
+    """How many tasks of some needs the partitions could hold, with the hosts of that moment."""
 
-    info: AgentInfo
-    total: Resources
-    misfit_bits: int
-    """Has one bit for each of the needs that the host cannot meet, which is how most comparisons end."""
-    counts: dict[int, int]
-    """How many tasks the host could hold, for the other needs."""
-
-
-class _Fits:
-    """How many tasks of which needs each host could hold. That stays true when other hosts come and go.
-
-    So a postponed verdict comes to an end although a pool changes the hosts more often than the verdict takes.
-    """
-
-    def __init__(self) -> None:
-        self._numbers: dict[Needs, int] = {}
-        self._hosts: dict[AgentId, _HostFits] = {}
-        self._kept_counts = 0
-
-    def number_of(self, needs: Needs) -> int:
-        has_too_many_needs = len(self._numbers) >= MAX_KEPT and needs not in self._numbers
-        if has_too_many_needs or self._kept_counts >= MAX_KEPT_COUNTS:
-            self.clear()
-        return self._numbers.setdefault(needs, len(self._numbers))
-
-    def count_on(self, host: AgentEntry, number: int) -> int | None:
-        """None if the host, as it is now, has not been compared with these needs."""
-        known = self._known_of(host)
-        return 0 if known.misfit_bits >> number & 1 else known.counts.get(number)
-
-    def add(self, host: AgentEntry, number: int, count: int) -> None:
-        known = self._known_of(host)
-        if count:
-            known.counts[number] = count
-            self._kept_counts += 1
-        else:
-            known = known._replace(misfit_bits=known.misfit_bits | 1 << number)
-        self._hosts[host.agent_id] = known
-
-    def _known_of(self, host: AgentEntry) -> _HostFits:
-        known = self._hosts.get(host.agent_id)
-        if known is None or known.info is not host.info or known.total is not host.total:
-            return _HostFits(host.info, host.total, 0, {})
-        return known
-
-    def keep_only(self, agent_ids: Container[AgentId]) -> None:
-        self._hosts = {agent_id: known for agent_id, known in self._hosts.items() if agent_id in agent_ids}
-
-    def clear(self) -> None:
-        self._numbers.clear()
-        self._hosts.clear()
-        self._kept_counts = 0
+    rooms: dict[str, int]
+    hosts_version: int
 
 
 class TimeLimitTable:
@@ -153,11 +100,14 @@ class TimeLimitTable:
         self._known_hosts: list[AgentInfo] = []
         #: The value of the attribute `partition`, or "" -> the hosts that have it. Empty while no partition has limits.
         self._hosts: dict[str, list[AgentEntry]] = {}
+        self._hosts_version = 0
         self._has_changed = False
         self._matching = matching
         self._compared = 0
         self._rooms: dict[Needs, dict[str, int]] = {}
-        self._fits = _Fits()
+        #: What has been counted for the verdicts that were postponed since the last `take_change`, and just before.
+        self._unfinished: dict[FrameworkId, dict[Needs, _Count]] = {}
+        self._unfinished_before: dict[FrameworkId, dict[Needs, _Count]] = {}
 
     def load(self, limits: Sequence[TimeLimit]) -> None:
         """Replace all limits."""
@@ -172,8 +122,8 @@ class TimeLimitTable:
         self._has_changed = False
         if not has_changed or len(self._rooms) > MAX_KEPT:
             self._rooms.clear()
-        if not has_changed:
-            self._fits.clear()
+        self._unfinished_before = self._unfinished
+        self._unfinished = {}
         return has_changed
 
     def _index_hosts(self) -> None:
@@ -183,7 +133,7 @@ class TimeLimitTable:
             self._known_hosts = hosts
             self._has_changed = True
             self._rooms.clear()
-            self._fits.keep_only(self._agents)
+            self._hosts_version += 1
             self._hosts = {}
             for agent in agents:
                 self._hosts.setdefault(_membership_of(agent.info), []).append(agent)
@@ -221,33 +171,46 @@ class TimeLimitTable:
         Raises InvalidInput for a malformed constraint."""
         self._index_hosts()
         if not named:
-            return self._judge(needs, limit_ms)
+            return self._judge(needs, limit_ms, self._count_rooms(needs))
 
         if limit_ms is None:
             limit_ms = self._default_ms(needs.role, named[0])
         return TimeVerdict(limit_ms, self._refusal(needs.role, limit_ms, named))
 
-    def judge_demands(self, demands: Sequence[Demand]) -> tuple[TimeVerdict, ...]:
-        """Decide on each of a framework's valid demands. If all are POSTPONED, `take_change` asks for more work."""
+    def judge_demands(self, framework_id: FrameworkId, demands: Sequence[Demand]) -> tuple[TimeVerdict, ...]:
+        """Decide on each of a framework's valid demands. If all are POSTPONED, `take_change` asks for more work.
+
+        The next call for the framework goes on where this one has stopped, even if the hosts have changed: a pool may
+        change them more often than a verdict takes. `take_change` then asks for a new verdict after the outdated one.
+        """
         self._index_hosts()
         self._compared = 0
         texts = (text for demand in demands for text in demand.constraints)
         is_checked = not self._hosts or self._matching.check(map(parse_constraint, texts))
-        verdicts = []
-        for demand in demands:
+
+        all_needs = [Needs.of(demand) for demand in demands]
+        earlier = self._unfinished.pop(framework_id, None) or self._unfinished_before.pop(framework_id, {})
+        counts = {needs: earlier[needs] for needs in all_needs if needs in earlier}
+        for needs in all_needs:
+            if needs in counts:
+                continue
             if not is_checked or self._compared >= MAX_COMPARED:
+                self._unfinished[framework_id] = counts
                 self._has_changed = True
                 return (POSTPONED,) * len(demands)
-            verdicts.append(self._judge(Needs.of(demand), demand.time_limit_ms or None))
-        return tuple(verdicts)
+            counts[needs] = _Count(self._count_rooms(needs), self._hosts_version)
+
+        if any(count.hosts_version != self._hosts_version for count in counts.values()):
+            self._has_changed = True
+        pairs = zip(demands, all_needs, strict=True)
+        return tuple(self._judge(needs, demand.time_limit_ms or None, counts[needs].rooms) for demand, needs in pairs)
 
     def _refusal(self, role: str, limit_ms: int, partitions: Iterable[str]) -> str:
         strictest = self._strictest(role, partitions)
         return excess_text(limit_ms, strictest) if exceeds(limit_ms, strictest.max_ms) else ""
 
-    def _judge(self, needs: Needs, asked_ms: int | None) -> TimeVerdict:
+    def _judge(self, needs: Needs, asked_ms: int | None, rooms: Mapping[str, int]) -> TimeVerdict:
         role = needs.role
-        rooms = self._rooms.get(needs) or self._count_rooms(needs)
         suitable = [membership for membership, room in rooms.items() if room]
         if not suitable:  # it waits for a host, which may be in any partition; "" is the name of none
             limit_ms = self._default_ms(role, "") if asked_ms is None else asked_ms
@@ -267,9 +230,13 @@ class TimeLimitTable:
         return TimeVerdict(candidates_ms[-1], self._refusal(role, candidates_ms[-1], _partitions_in(closed)))
 
     def _count_rooms(self, needs: Needs) -> dict[str, int]:
+        if needs in self._rooms:
+            return self._rooms[needs]
+
         compared_before = self._compared
         rooms = {membership: self._count_room(needs, hosts) for membership, hosts in self._hosts.items()}
-        # Also the second half of a message's work is kept, so that many cheap demands come to an end.
+        # Also the second half of a message's work is kept, or jobs with many cheap demands would take turns at being
+        # postponed, and each would have the others judged again.
         if self._compared - compared_before >= MIN_KEPT_COMPARISONS or self._compared > MAX_COMPARED // 2:
             self._rooms[needs] = rooms
         return rooms
@@ -279,19 +246,10 @@ class TimeLimitTable:
         request = Request.of(needs.demand())
         checked = request.without_conditions()
         peers = Peers(request)
-        number = self._fits.number_of(needs)
         room = 0
         for host in self._matching.select(hosts, request.conditions):
-            count = self._fits.count_on(host, number)
-            if count is None:
-                self._compared += 1
-                result = host.fit_when_empty(checked, peers)
-                count = result.count
-                depends_on_others = bool(request.relations) if count else result.reason is Misfit.RELATION
-                if not depends_on_others:
-                    self._fits.add(host, number, count)
-
-            room += count
+            self._compared += 1
+            room += host.fit_when_empty(checked, peers).count
             if room >= needs.together:
                 return needs.together
         return room

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cache
 from itertools import islice
 
 from msgspec.structs import replace
@@ -28,7 +27,7 @@ from ..access.principal_limits import PrincipalLimits, reserve_demand_room
 from ..actor import Context, handles
 from ..composition import on_event, timer
 from ..constraints import parse_constraint
-from ..leader_state.entries import AgentEntry, FrameworkEntry
+from ..leader_state.entries import AgentEntry, FrameworkEntry, TimeVerdict
 from ..leader_state.offer_table import Outstanding
 from ..leader_state.term_tables import TermPart, TermTables
 from ..leader_state.time_limits import POSTPONED, earlier_verdicts, limited_demands
@@ -672,7 +671,7 @@ class Offers(TermPart):
         problem = reserve_demand_room(self.cluster, framework, demands)
         demands = () if problem else demands  # outdated demands could keep all offers from it
         limits = self.cluster.time_limits
-        verdicts = limits.judge_demands(demands) if limits.binds(framework) else ()
+        verdicts = limits.judge_demands(framework.framework_id, demands) if limits.binds(framework) else ()
         framework.time_verdicts = earlier_verdicts(framework, demands) if POSTPONED in verdicts else verdicts
         framework.demands = demands
         if framework.job is None:
@@ -690,9 +689,13 @@ class Offers(TermPart):
         if not limits.take_change():
             return
 
-        judge = cache(limits.judge_demands)  # most waiting jobs are alike
+        judged: dict[tuple[Demand, ...], tuple[TimeVerdict, ...]] = {}  # most waiting jobs are alike
         for framework in self.cluster.frameworks.values():
-            verdicts = judge(framework.demands) if limits.binds(framework) else ()
+            demands = framework.demands if limits.binds(framework) else ()
+            if demands not in judged:
+                judged[demands] = limits.judge_demands(framework.framework_id, demands)
+
+            verdicts = judged[demands]
             if verdicts == framework.time_verdicts or POSTPONED in verdicts:
                 continue
 

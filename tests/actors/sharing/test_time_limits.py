@@ -284,18 +284,35 @@ def test_a_postponed_job_starts_although_hosts_keep_joining(monkeypatch: pytest.
     assert rows(sim, "tasks", framework_id=job, state="RUNNING")
 
 
+@pytest.mark.parametrize("constraints", [[], ["hostname:UNIQUE"]])
 def test_a_postponed_job_that_fits_everywhere_starts_although_hosts_keep_joining(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, constraints: list[str]
 ) -> None:
     monkeypatch.setattr(time_limits, "MAX_COMPARED", 6)
     sim = partitioned(*SHORT)
 
-    job = submit(sim, "batch", batch(*({"mem": 32 + number} for number in range(8))))
+    job = submit(sim, "batch", batch(*({"mem": 32 + number, "constraints": constraints} for number in range(8))))
     for _ in range(12):
         sim.add_agent("cpus:1;mem:64", {"partition": "debug"})
         sim.run(0.8)
 
     assert rows(sim, "tasks", framework_id=job, state="RUNNING")
+
+
+def test_a_postponed_job_finds_a_host_that_joined_while_its_limits_were_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(time_limits, "MAX_COMPARED", 3)
+    sim = partitioned(*SHORT)
+    sim.add_agent("cpus:1;mem:20000", {"partition": "debug"})
+    sim.run(3)
+
+    too_long_for_debug = {"mem": 2_000, "time_limit": 61}
+    too_large = ({"mem": 30_000 + number} for number in range(7))  # a launch would have the job judged again anyway
+    job = submit(sim, "batch", batch(too_long_for_debug, *too_large))
+    sim.run(3)
+    sim.add_agent("cpus:1;mem:20000")
+    sim.run(20)
+
+    assert limits_by_host(sim, job) == {4: 61}
 
 
 def test_a_job_that_declares_fewer_tasks_is_not_postponed_again(monkeypatch: pytest.MonkeyPatch) -> None:

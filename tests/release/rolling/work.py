@@ -30,6 +30,7 @@ from tests.rig.nodes import PROGRAMS
 from tests.rig.work.job_files import make_batch
 
 NOT_FOR_WORKERS = {"test", "site-packages", "dist-packages", "pip", "pygments", "rich", "simulation", "idlelib"}
+WRITE_PAUSE_S = 0.2
 
 
 def pack_python(environment: Path) -> bytes:
@@ -94,7 +95,8 @@ class Work:
         self.apply(make_batch("gang", line, instances=3, gang=True, cpus=0.1, mem=64, time_limit="3h"))
         until(lambda: len(laptop.rows("endpoints", "etcd")) == len(hosts), "the store is ready", PATIENCE_S)
         addresses = [row.split()[0] for row in laptop.ok("endpoints", "etcd").splitlines()[1:]]
-        self._spawn("writer", sys.executable, str(PROGRAMS / "writer.py"), "etcd", str(self.stop_file), *addresses)
+        writer = (sys.executable, str(PROGRAMS / "writer.py"))
+        self._spawn("writer", *writer, "etcd", str(self.stop_file), str(WRITE_PAUSE_S), *addresses)
 
         self.sweeps = ThreadPoolExecutor(1).submit(self._run_sweeps)
         self._await(self.programs["run"].out, "the waiting command has begun")

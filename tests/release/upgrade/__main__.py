@@ -11,7 +11,7 @@ a cached image, an actor, a store with a volume and ports, and a team with keys 
 Users' commands then check each of these.
 
 With --cgroups the tasks are confined containers in the slow machine of scripts/vm: one master and one agent, upgraded
-once.
+once. That takes about 45 minutes of one core.
 """
 
 from __future__ import annotations
@@ -190,6 +190,7 @@ class Site(ClusterProcesses):
         self.m1.ok("finish-upgrade")
         self.m1.ok("status")
         self.check(self.new)
+        tell("the upgrade is finished")
 
     # -- the users ----------------------------------------------------------------------------------------------------
 
@@ -234,9 +235,12 @@ class Site(ClusterProcesses):
         if self.has_cgroups:
             assert len({Path(f"/proc/{pid}/cgroup").read_text() for pid in self.pids}) == count
             assert len({Path(f"/proc/{pid}/ns/mnt").readlink() for pid in self.pids}) == count
+        tell("the long tasks run")
+
         self.spawn_actor()
         self.fill_volume()
         self.fill_queue()
+        tell("the actor and the store run, and the queue is full")
 
     def admit_people(self) -> None:
         """Ann joins a team and stores a secret, Bob keeps his invitation, and a program gets an HTTP secret."""
@@ -395,11 +399,15 @@ class Site(ClusterProcesses):
         # `run` is a client of the old release, so it has ended. The output of its task is still there.
         assert not self.command.is_alive() and self.names_both_releases(self.command.tail()), self.command.tail()
         assert new.ok("logs", "--stdout", "command") == "begun\nended\n"
+        tell("the tasks of the old release have ended")
+
         self.restart_actor()
         self.ended_jobs.rerun_sweep(new)
         self.join(new, "bob", self.invitation)
         new.ok("jobs", "--key-dir", "bob-keys")
         self.empty_queue()
+        tell("the queue is empty")
+
         self.check_store()
         assert [log.name for log in self.directory.glob("*.log") if "Traceback" in log.read_text()] == []
 

@@ -42,6 +42,7 @@ class NodeServer:
         self._is_aborted = False
         self._tasks: set[asyncio.Task[None]] = set()
 
+        #: Kept also if nothing calls it: the event loop holds the hub's tasks only weakly.
         self._hub: Hub | None = None
         self._hub_task: asyncio.Task[None] | None = None
         self._has_joined = asyncio.Event()
@@ -120,7 +121,8 @@ class NodeServer:
                 self._ranks_in_mpi.add(rank)
             case Finalized(rank):
                 self._ranks_in_mpi.discard(rank)
-                if self._hub is not None:  # before the rank gets its answer: we are killed as soon as it exits
+                # Before the rank gets its answer: in a gang, we are killed as soon as the rank exits.
+                if self._has_hub and self._hub is not None:
                     self._hub.broadcast(message)
             case Exited(rank):
                 self._ranks_in_mpi.discard(rank)
@@ -180,8 +182,8 @@ class NodeServer:
                 cause = f"MPI_Init needs the last rank's port {self._world.hub_port}: {error.strerror}"
                 raise OSError(f"{cause}; call it before you use that port") from None
             asyncio.get_running_loop().call_later(JOIN_WITHIN_S, hub.stop_waiting)
-            self._hub = hub
 
+        self._hub = hub
         ours, theirs = socket.socketpair()
         hub.accept(*await asyncio.open_connection(sock=theirs))
         return await self._greet(*await asyncio.open_connection(sock=ours))

@@ -1,10 +1,12 @@
-"""The hub of a gang is killed with the last rank, often before it can say so."""
+"""A node's server and the life of its hub. That of a gang is killed with the last rank, often before it can say so."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -47,3 +49,24 @@ def test_a_rank_outlives_the_hub_only_if_the_last_rank_has_finalized_its_program
     begun: int, finalized_at_hub: int, aborts: list[int]
 ) -> None:
     assert asyncio.run(lose_hub(begun, finalized_at_hub)) == aborts
+
+
+@pytest.mark.parametrize("has_hub", [False, True])
+def test_the_ranks_of_one_node_outlive_a_garbage_collection_after_each_request(has_hub: bool) -> None:
+    aborts: list[str] = []
+    endpoints = Endpoints(World("name", "key", ["a"], [2]), node=0)
+    ranks = [socket.socket(fileno=endpoints.open_rank(rank)) for rank in (0, 1)]
+    requests = (b"cmd=init pmi_version=1\n", b"cmd=barrier_in\n", b"cmd=finalize\n")
+
+    with ranks[0], ranks[1], ThreadPoolExecutor(1) as thread, contextlib.ExitStack() as to_close:
+        to_close.callback(endpoints.stop)
+        serving = thread.submit(endpoints.serve, {}, lambda _, reason: aborts.append(reason), has_hub=has_hub)
+        for request in requests:
+            for rank in ranks:
+                rank.settimeout(60)
+                rank.sendall(request)
+            assert all(b" rc=0" in rank.recv(1_000) for rank in ranks)
+            gc.collect()
+
+    serving.result()
+    assert aborts == []

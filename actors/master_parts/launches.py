@@ -48,7 +48,7 @@ from ..leader_state.term_tables import TermPart, TermTables
 from ..leader_state.time_limits import HostLimits
 from ..scheduling import Allocation
 from .offers import Offers
-from .reconciliation import known
+from .reconciliation import answer_about
 from .resource_operations import ResourceOperations, shared_volumes_error
 from .sessions import PartialLaunch, Sessions
 
@@ -686,7 +686,9 @@ class Launches(TermPart):
         for task in tasks:
             running = framework.tasks.get(task.task_id)
             if running is not None:  # the first of two equal accepts launched it
-                ctx.send(framework.address, Update(framework.framework_id, known(running, ctx.now_us)))
+                answer = answer_about(running, ctx.now_us)
+                if answer is not None:
+                    ctx.send(framework.address, Update(framework.framework_id, answer))
             else:
                 self._refuse_task(ctx, framework, rejection, task)
         return _Outcome(len(tasks), rejection.text)

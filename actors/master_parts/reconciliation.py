@@ -87,6 +87,22 @@ def known(task: TaskEntry, now_us: int) -> Status:
     )
 
 
+def unacknowledged_end(task: TaskEntry) -> Status | None:
+    """The update with the task's end, if that update has reached this leader."""
+    return next((status for status in task.waiting if status.state in TERMINAL), None)
+
+
+def answer_about(task: TaskEntry, now_us: int) -> Status | None:
+    """The reply about a known task. None if the task has ended and its executor may have attached data: the agent
+    repeats that update until it is acknowledged, and a framework that heard of the end first would miss the data."""
+    if task.executor_id and task.forwarded in TERMINAL:
+        end = unacknowledged_end(task)
+        may_have_data = bool(task.reported if end is None else end.data)
+        if may_have_data:
+            return None
+    return known(task, now_us)
+
+
 def unacknowledged(task: TaskEntry) -> list[Status]:
     """The updates to replay to a reconnected framework. The first names no predecessor, which was acknowledged."""
     statuses = list(task.waiting)
@@ -102,7 +118,7 @@ def explicit(
     as unreachable, the framework must get another update when the agent returns (`UnreachableTasks`)."""
     task = framework.tasks.get(task_id)
     if task is not None:
-        return known(task, now_us)
+        return answer_about(task, now_us)
     agent = cluster.agents.get(agent_id) if agent_id else None
     if agent is not None and not agent.registered:
         agent.awaited_by[framework.framework_id] = None
@@ -231,8 +247,12 @@ class Backlog:
             while tasks and share > 0:
                 share -= 1
                 task = tasks.popleft()
-                if framework.tasks.get(task.task_id) is task:
-                    statuses += unacknowledged(task) if part is self._replays else [known(task, now_us)]
+                if framework.tasks.get(task.task_id) is not task:
+                    continue
+                if part is self._replays:
+                    statuses += unacknowledged(task)
+                elif (answer := answer_about(task, now_us)) is not None:
+                    statuses.append(answer)
             if tasks is not None:
                 _turn(part, framework.framework_id, bool(tasks))
         questions = self._explicit.get(framework.framework_id)

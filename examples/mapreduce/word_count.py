@@ -146,7 +146,7 @@ class WordCount(Framework):
     def on_update(self, status: Status) -> None:
         unit = unit_of(status.task_id)
         attempts = self.attempts.get(unit, {})
-        # An end that reconciliation reports has no data. Unless the real update follows, the unit runs again.
+        # An end has no data if its host was lost with the update. The unit then runs again.
         if status.state is TaskState.FINISHED and status.data and unit in self.open_units():
             self.store_result(unit, status)
         elif status.state in (TaskState.FAILED, TaskState.ERROR) and status.task_id in attempts:

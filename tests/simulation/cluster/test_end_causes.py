@@ -1,4 +1,4 @@
-"""The first end that a framework hears of has its cause, also if it comes from a master that has just restarted."""
+"""The first end that a framework hears of has its cause or result, also if its master has just restarted."""
 
 from __future__ import annotations
 
@@ -6,7 +6,19 @@ from collections.abc import Sequence
 
 import pytest
 
-from mesos_actor import Framework, Offer, Reason, Status, command_task, is_terminal
+from mesos_actor import (
+    Executor,
+    Framework,
+    Offer,
+    PythonExecutor,
+    Reason,
+    Resources,
+    Status,
+    Task,
+    TaskState,
+    command_task,
+    is_terminal,
+)
 from mesos_actor.testing import Run, cluster
 
 
@@ -56,3 +68,50 @@ def test_the_cause_of_an_end_survives_any_lost_agent_message(
 
     assert {(end.reason, end.exit_status, end.signal) for end in ends} == {cause}
     assert any(end.is_reconciled_end for end in ends)
+
+
+class SlowWorker(Executor):
+    def on_launch(self, task: Task) -> None:
+        self.update(task.task_id, TaskState.RUNNING)
+        self.set_timer(task.task_id, 1.5)
+
+    def on_timer(self, name: str) -> None:
+        self.update(name, TaskState.FINISHED, data=b"result")
+
+
+class EagerToKnow(OneTask):
+    """Asks so often that an answer overtakes any update that has to be repeated."""
+
+    worker = PythonExecutor(SlowWorker)
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        if self.has_launched:
+            self.decline(offers)
+            return
+        self.has_launched = True
+        self.accept(offers[0], [self.worker.task("t", Resources.of(cpus=1, mem=32))])
+        self.set_timer("ask", 0.2)
+
+    def on_timer(self, name: str) -> None:
+        self.reconcile(["t"])
+        self.set_timer(name, 0.2)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("master_crashes", [False, True])
+@pytest.mark.parametrize(("source", "destination"), [("agent0", "master"), ("master", "framework0")])
+def test_the_first_end_has_the_executors_result_whichever_message_is_lost(
+    source: str, destination: str, master_crashes: bool
+) -> None:
+    for lost_message in range(2, 22):
+        sim = cluster(agents=1)
+        framework = sim.spawn(EagerToKnow())
+        sim.faults.drop(source, destination, nth=lost_message)
+        sim.run(1)
+        if master_crashes:
+            sim.faults.crash("master", machine=True, restart_after_s=1)
+
+        sim.run(60)
+
+        assert framework.first_end is not None, lost_message
+        assert framework.first_end.data == b"result", lost_message

@@ -34,7 +34,7 @@ from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Remainder, Resources, total
 from ...protocol.resources.operations import ResourceOperation
 from ...protocol.senders import Sender
-from ...protocol.task_state import Reason, Source, TaskState
+from ...protocol.task_state import TERMINAL, Reason, Source, TaskState
 from ...protocol.validation import rules as validation
 from ...protocol.validation.container import runs_in_engine
 from ...protocol.validation.network import BRIDGE
@@ -48,7 +48,7 @@ from ..leader_state.term_tables import TermPart, TermTables
 from ..leader_state.time_limits import HostLimits
 from ..scheduling import Allocation
 from .offers import Offers
-from .reconciliation import answer_about
+from .reconciliation import known
 from .resource_operations import ResourceOperations, shared_volumes_error
 from .sessions import PartialLaunch, Sessions
 
@@ -686,9 +686,9 @@ class Launches(TermPart):
         for task in tasks:
             running = framework.tasks.get(task.task_id)
             if running is not None:  # the first of two equal accepts launched it
-                answer = answer_about(running, ctx.now_us)
-                if answer is not None:
-                    ctx.send(framework.address, Update(framework.framework_id, answer))
+                may_have_result = running.executor_id and running.forwarded in TERMINAL
+                if not may_have_result:  # otherwise the agent repeats the end, with the executor's data
+                    ctx.send(framework.address, Update(framework.framework_id, known(running, ctx.now_us)))
             else:
                 self._refuse_task(ctx, framework, rejection, task)
         return _Outcome(len(tasks), rejection.text)

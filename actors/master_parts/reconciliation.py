@@ -1,13 +1,13 @@
 """Builds the replies to a framework's reconciliation requests, and splits them into portions.
 
-The replies omit the data of the original update, and are not reliable: they carry no update id.
+The replies are not reliable: they carry no update id. Unlike in Mesos, the reply about an end has the executor's data.
 Source: Mesos docs/reconciliation.md, src/master/master.cpp `reconcile`.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import chain
 
 from msgspec.structs import replace
@@ -87,20 +87,24 @@ def known(task: TaskEntry, now_us: int) -> Status:
     )
 
 
-def unacknowledged_end(task: TaskEntry) -> Status | None:
-    """The update with the task's end, if that update has reached this leader."""
+def _unacknowledged_end(task: TaskEntry) -> Status | None:
     return next((status for status in task.waiting if status.state in TERMINAL), None)
 
 
-def answer_about(task: TaskEntry, now_us: int) -> Status | None:
-    """The reply about a known task. None if the task has ended and its executor may have attached data: the agent
-    repeats that update until it is acknowledged, and a framework that heard of the end first would miss the data."""
-    if task.executor_id and task.forwarded in TERMINAL:
-        end = unacknowledged_end(task)
-        may_have_data = bool(task.reported if end is None else end.data)
-        if may_have_data:
-            return None
-    return known(task, now_us)
+def is_result_awaited(task: TaskEntry) -> bool:
+    """Whether only its agent's registration has told of an executor's end. The agent then repeats the update with the
+    executor's data, which a framework would miss if it heard of the end first."""
+    is_end_reported = task.forwarded in TERMINAL and bool(task.reported)
+    return bool(task.executor_id) and is_end_reported and _unacknowledged_end(task) is None
+
+
+def known_with_result(task: TaskEntry, now_us: int) -> Status:
+    """Like `known`, but an end has the executor's data, if this leader has received the data."""
+    status = known(task, now_us)
+    end = _unacknowledged_end(task)
+    if end is None or end.state is not status.state:
+        return status
+    return replace(status, data=end.data)
 
 
 def unacknowledged(task: TaskEntry) -> list[Status]:
@@ -114,11 +118,12 @@ def unacknowledged(task: TaskEntry) -> list[Status]:
 def explicit(
     cluster: ClusterState, framework: FrameworkEntry, task_id: TaskId, agent_id: AgentId, now_us: int
 ) -> Status | None:
-    """The state of one task, or None while an agent that may have it is still expected. If an unknown task is reported
-    as unreachable, the framework must get another update when the agent returns (`UnreachableTasks`)."""
+    """The state of one task, or None while its result or an agent that may have it is still expected. If an unknown
+    task is reported as unreachable, the framework must get another update when the agent returns (`UnreachableTasks`).
+    """
     task = framework.tasks.get(task_id)
     if task is not None:
-        return answer_about(task, now_us)
+        return None if is_result_awaited(task) else known_with_result(task, now_us)
     agent = cluster.agents.get(agent_id) if agent_id else None
     if agent is not None and not agent.registered:
         agent.awaited_by[framework.framework_id] = None
@@ -251,20 +256,32 @@ class Backlog:
                     continue
                 if part is self._replays:
                     statuses += unacknowledged(task)
-                elif (answer := answer_about(task, now_us)) is not None:
-                    statuses.append(answer)
+                elif not is_result_awaited(task):
+                    statuses.append(known_with_result(task, now_us))
             if tasks is not None:
                 _turn(part, framework.framework_id, bool(tasks))
         questions = self._explicit.get(framework.framework_id)
         if questions is not None:
             taken = [questions.popleft() for _ in range(min(share, len(questions)))]
             answers = (explicit(cluster, framework, *question, now_us) for question in taken)
-            statuses += [answer for answer in answers if answer is not None]
+            statuses += _without_repeated_results(answer for answer in answers if answer is not None)
             _turn(self._explicit, framework.framework_id, bool(questions))
             principal, size_bytes = self._charged.pop(framework.framework_id)
             if questions:
                 self._charged[framework.framework_id] = principal, size_bytes - _size_bytes(taken)
         return statuses
+
+
+def _without_repeated_results(answers: Iterable[Status]) -> list[Status]:
+    """Data may have megabytes, so questions that repeat a task's id must not multiply the work of one turn."""
+    kept: list[Status] = []
+    with_data: set[TaskId] = set()
+    for answer in answers:
+        if answer.task_id not in with_data:
+            kept.append(answer)
+        if answer.data:
+            with_data.add(answer.task_id)
+    return kept
 
 
 def _size_bytes(questions: Sequence[Question]) -> int:

@@ -48,7 +48,7 @@ from ...leader_state.registry_client import Operation, RegistryClient, request_o
 from ...leader_state.term_tables import TermPart, TermTables
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
-from ..reconciliation import announcer_of_loss, explicit, known, patience_ms, status_of, unacknowledged_end
+from ..reconciliation import announcer_of_loss, explicit, known_with_result, patience_ms, status_of
 from ..sessions import Sessions
 from . import removals
 from .history import History
@@ -608,7 +608,5 @@ class AgentFailures(TermPart):
             self.sessions.send_status(ctx, task, status)
         else:
             # The end is not acknowledged, so it may have been lost on its way, and no agent is left to repeat it.
-            end = unacknowledged_end(task)
-            status = replace(known(task, ctx.now_us), data=end.data if end else b"")
-            self.sessions.send_status(ctx, task, status)
+            self.sessions.send_status(ctx, task, known_with_result(task, ctx.now_us))
         self.cluster.forget_task(task)

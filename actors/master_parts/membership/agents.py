@@ -42,8 +42,8 @@ from ...leader_state.term_tables import TermPart, TermTables
 from ...task_history import Change, missed, note
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
+from ..reconciliation import is_result_awaited, status_of
 from ..reconciliation import known as known_status
-from ..reconciliation import status_of
 from ..resource_operations import ResourceOperations
 from ..sessions import Sessions
 from . import removals
@@ -556,6 +556,9 @@ class Agents(TermPart):
 
     def _announce_task(self, ctx: Context, entry: AgentEntry, task: TaskEntry) -> None:
         """Tell a framework of a task that the agent has reported and this leader did not know."""
+        if is_result_awaited(task):
+            return
+
         if entry.returns:
             text = "Unreachable agent reregistered"
             status = status_of(task, task.state, Reason.AGENT_REREGISTERED, text, ctx.now_us)

@@ -18,8 +18,8 @@ from mesos_actor.protocol.messages.access import AccessRule, AccessTable
 from mesos_actor.protocol.messages.clients import WhoLeads
 from mesos_actor.protocol.messages.registry import CollectRecords
 from mesos_actor.protocol.messages.scheduler import Reconcile, Teardown
-from mesos_actor.protocol.messages.values import Task
-from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.messages.values import Status, Task
+from mesos_actor.protocol.task_state import Source, TaskState
 from tests.actors.master_world import ONE, World
 
 COMMAND = CollectRecords(0)
@@ -49,6 +49,20 @@ def test_frameworks_share_a_turn() -> None:
         turns.append([f.info.name for f, _ in backlog.answers(world.master.cluster, 4, 0)])
 
     assert turns == [["big", "big", "small", "small"], ["big"] * 4, ["big"] * 4]
+
+
+def test_repeated_questions_get_a_result_only_once_a_turn() -> None:
+    world, [framework] = worlds("f")
+    give(framework, 2)
+    ended, running = framework.tasks.values()
+    ended.forwarded = TaskState.FINISHED
+    ended.waiting = [Status(ended.task_id, TaskState.FINISHED, Source.EXECUTOR, data=b"result")]
+    backlog = Backlog()
+    backlog.ask(framework, [(ended.task_id, AgentId("")), (running.task_id, AgentId(""))] * 3)
+
+    answers = backlog.answers(world.master.cluster, 100, 0)
+
+    assert [status.data for _, status in answers] == [b"result", b"", b"", b""]
 
 
 def of_teams() -> tuple[World, Backlog, list[FrameworkEntry]]:

@@ -80,9 +80,13 @@ class SlowWorker(Executor):
 
 
 class EagerToKnow(OneTask):
-    """Asks so often that an answer overtakes any update that has to be repeated."""
+    """By default it asks so often that an answer overtakes any update that has to be repeated."""
 
     worker = PythonExecutor(SlowWorker)
+
+    def __init__(self, asks_every_s: float = 0.2) -> None:
+        self.asks_every_s = asks_every_s
+        self.updates: list[Status] = []
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         if self.has_launched:
@@ -90,11 +94,15 @@ class EagerToKnow(OneTask):
             return
         self.has_launched = True
         self.accept(offers[0], [self.worker.task("t", Resources.of(cpus=1, mem=32))])
-        self.set_timer("ask", 0.2)
+        self.set_timer("ask", self.asks_every_s)
+
+    def on_update(self, status: Status) -> None:
+        super().on_update(status)
+        self.updates.append(status)
 
     def on_timer(self, name: str) -> None:
         self.reconcile(["t"])
-        self.set_timer(name, 0.2)
+        self.set_timer(name, self.asks_every_s)
 
 
 @pytest.mark.slow
@@ -115,3 +123,29 @@ def test_the_first_end_has_the_executors_result_whichever_message_is_lost(
 
         assert framework.first_end is not None, lost_message
         assert framework.first_end.data == b"result", lost_message
+
+
+def test_the_first_end_from_a_host_that_returns_has_the_executors_result() -> None:
+    sim = cluster(agents=1)
+    framework = sim.spawn(EagerToKnow(asks_every_s=1_000))
+    sim.faults.cut("agent0", "master", at_s=1, for_s=100)
+
+    sim.run(200)
+
+    assert TaskState.UNREACHABLE in [status.state for status in framework.updates]
+    assert framework.first_end is not None
+    assert framework.first_end.data == b"result"
+
+
+class NeverAcknowledges(EagerToKnow):
+    manual_acknowledge = True
+
+
+def test_the_answer_about_an_unacknowledged_end_has_the_result() -> None:
+    sim = cluster(agents=1)
+    framework = sim.spawn(NeverAcknowledges(asks_every_s=10))
+
+    sim.run(15)
+
+    answers = [status for status in framework.updates if status.reason is Reason.RECONCILIATION]
+    assert [answer.data for answer in answers] == [b"result"]

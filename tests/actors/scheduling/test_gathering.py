@@ -26,7 +26,8 @@ def sweep(task_s: float = TASK_S, **keys: Any) -> workload.RunJob:
 
 
 def guest(user: str = "ann", **keys: Any) -> RunGuest:
-    return RunGuest(3 * SECOND_US, user, **({"task_s": TASK_S} | keys))
+    keys.setdefault("task_s", TASK_S)
+    return RunGuest(3 * SECOND_US, user, **keys)
 
 
 def played(for_s: float, *steps: AnyStep, host_count: int = 2) -> SimCluster:

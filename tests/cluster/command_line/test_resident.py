@@ -42,13 +42,18 @@ def bash(cluster: Cluster, directory: Path, script: str, **variables: str) -> su
     )
 
 
+def has_connected(process: psutil.Process) -> bool:
+    """Asks the system, since the method of `Process` has another name before psutil 6."""
+    return any(connection.pid == process.pid for connection in psutil.net_connections("tcp"))
+
+
 def start_waiting(cluster: Cluster, job: str, prefix: str = "") -> tuple[LocalProcess, psutil.Process]:
     """Return the front and the worker of a command that has begun to run."""
     front = cluster.spawn_program(f"wait-{job}", ["bash", "-c", f"{prefix} exec {OURS} wait {job}"], None)
 
     def worker() -> psutil.Process | None:
         for process in map(psutil.Process, residents_at(cluster.directory)):
-            if Path(f"/proc/{process.pid}/fd/1").resolve() == front.output and process.net_connections("tcp"):
+            if Path(f"/proc/{process.pid}/fd/1").resolve() == front.output and has_connected(process):
                 return process
         return None
 

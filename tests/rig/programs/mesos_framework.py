@@ -16,7 +16,7 @@ from collections.abc import Callable
 from http.client import HTTPException
 from typing import Any
 
-from pymesos import MesosSchedulerDriver
+from pymesos import MesosSchedulerDriver  # pyright: ignore[reportMissingImports]
 
 AMOUNTS = {"cpus": 2, "mem": 64}
 """A full cluster frees one cpu at a time, so room must gather for such a task."""

@@ -75,7 +75,7 @@ class Submission:
                 return f"echo {_quote_json(self._make_file())} >job.json; mesos-actor {verb} job.json"
 
     def _make_file(self) -> dict[str, Any]:
-        keys = self._keys | {"command": self._command}
+        keys: dict[str, Any] = self._keys | {"command": self._command}
         if self.story.has("service"):
             return keys | {"instances": 1, "env": keys["env"] | {"SERVES": "1", "INDEX": "0"}}
 

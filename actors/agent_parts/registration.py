@@ -158,11 +158,16 @@ class Registration:
         self._streams.task_number = max(self._streams.task_number, getattr(order, "task_number", 0))
         return sender
 
-    def candidate(self, ctx: Context, sender: Address, _message: Message) -> Address | None:
+    def candidate(self, ctx: Context, sender: Address, message: Message) -> Address | None:
         """Return the sender if it is our master or may have received our registration request. Others are logged."""
         if ctx.principal in TRUSTED and (self._has_sent_request or sender == self.master):
             return sender
-        ctx.warn("not_from_master", sender=sender, principal=ctx.principal, master=self.master)
+
+        is_redirect = isinstance(message, Refused) and message.reason in ASK_ELSEWHERE
+        if ctx.principal in TRUSTED and is_redirect:  # a slow follower, which the search had passed over
+            ctx.log("redirected_late", sender=sender)
+        else:
+            ctx.warn("not_from_master", sender=sender, principal=ctx.principal, master=self.master)
         return None
 
     def queue_launch(self, ctx: Context, sender: Address, order: RunTasks) -> bool:

@@ -403,6 +403,13 @@ def test_a_master_with_a_stale_term_is_logged(bench: Bench) -> None:
     assert bench.tell(M2, Refused("not-leading", "", leader=M1, term=Term(2))) == [], "an old hint"
 
 
+def test_a_slow_followers_redirect_after_the_registration_is_no_warning(bench: Bench) -> None:
+    assert bench.tell(M2, Refused("not-leading", "", leader=M1)) == []
+
+    assert bench.agent.registration.connected
+    assert bench.logged()[-1] == "redirected_late"
+
+
 def test_a_slow_leader_is_not_asked_again_while_the_last_question_is_on_its_way(bench: Bench) -> None:
     bench.lose("tcp://10.0.0.1:5050")
     first = only(RegisterAgent, bench.fire("register"))

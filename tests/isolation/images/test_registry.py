@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import socket
 import ssl
 import subprocess
@@ -31,6 +32,12 @@ pytestmark = pytest.mark.zmq
 """It opens real sockets on loopback, as that mark says."""
 
 USER = ("me", "secret")
+
+
+@pytest.fixture(autouse=True)
+def _no_public_authorities(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These registries have no public certificate, and reading the host's authorities takes longer than a pull."""
+    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)
 
 
 @pytest.fixture

@@ -526,7 +526,7 @@ class UpdateQueue:
 
         waiting = self._updates.get(status.task_id)
         if status.reason is Reason.RECONCILIATION and status.state not in LOST_STATES and waiting:
-            status = replace(status, state=waiting[0].state)  # as in Mesos: the unacknowledged state
+            status = replace(status, state=waiting[0].state, data=b"")  # as in Mesos: the unacknowledged state
         if status.state in TERMINAL:
             self._withheld.pop(status.task_id, None)
         self._proxy.tell_status(ctx, status)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import (
     OfferId,
+    UpdateId,
     local,
 )
 from mesos_actor.protocol.messages.http import HttpGone, HttpResponse
@@ -21,7 +22,7 @@ from mesos_actor.protocol.messages.scheduler import (
     Unsubscribe,
 )
 from mesos_actor.protocol.ownership import PREEMPTION
-from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from tests.features.mesos_api.scheduler.scheduler_bench import FRAMEWORK, INFO, MASTERS, Bench, offer, update
 
 
@@ -230,3 +231,18 @@ def test_only_a_preempted_task_has_the_reason_container_preempted(
     [status] = [event["update"]["status"] for event in bench.events()]
     assert status["state"] == "TASK_KILLED"
     assert status.get("reason") == reason
+
+
+def test_an_answer_with_an_earlier_state_does_not_carry_the_ends_data(bench: Bench) -> None:
+    name, stream_id = bench.subscribed()
+    bench.give(name, update(1, TaskState.RUNNING))
+    bench.call(stream_id, "RECONCILE", tasks=[{"task_id": {"value": "t"}}])
+    bench.events()
+    end = update(2, TaskState.FINISHED)
+    answer = replace(end.status, source=Source.MASTER, reason=Reason.RECONCILIATION, update_id=UpdateId(""), data=b"x")
+
+    bench.give(name, replace(end, status=answer))
+
+    [event] = bench.events()
+    assert event["update"]["status"]["state"] == "TASK_STARTING"  # the oldest that the client has not acknowledged
+    assert "data" not in event["update"]["status"]

@@ -91,11 +91,15 @@ def _unacknowledged_end(task: TaskEntry) -> Status | None:
     return next((status for status in task.waiting if status.state in TERMINAL), None)
 
 
-def is_result_awaited(task: TaskEntry) -> bool:
-    """Whether only its agent's registration has told of an executor's end. The agent then repeats the update with the
-    executor's data, which a framework would miss if it heard of the end first."""
+def is_end_awaited(task: TaskEntry) -> bool:
+    """Whether only its agent's registration has told of the task's end, and the agent has yet to repeat the update."""
     is_end_reported = task.forwarded in TERMINAL and bool(task.reported)
-    return bool(task.executor_id) and is_end_reported and _unacknowledged_end(task) is None
+    return is_end_reported and _unacknowledged_end(task) is None
+
+
+def is_result_awaited(task: TaskEntry) -> bool:
+    """Whether an executor's end is awaited. A framework that heard of the end first would miss the update's data."""
+    return bool(task.executor_id) and is_end_awaited(task)
 
 
 def known_with_result(task: TaskEntry, now_us: int) -> Status:

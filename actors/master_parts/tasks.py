@@ -29,6 +29,7 @@ from ..leader_state.term_tables import TermPart, TermTables
 from ..task_history import MAX_TEXT, brief, complete, covers_update, note
 from .offers import Offers
 from .quarantine import Quarantine
+from .reconciliation import is_end_awaited
 from .sessions import Sessions
 
 MAX_WAITING = 32
@@ -305,6 +306,10 @@ class Tasks(TermPart):
                 if status.state in TERMINAL:
                     self.cluster.forget_task(task)
                 return
+
+        # The framework had this end from an earlier leader. After the acknowledgement, the agent never repeats it.
+        if is_end_awaited(task) and update_id == task.reported:
+            self.cluster.forget_task(task)
 
     @handles(ToExecutor, sender=Sender.FRAMEWORK)
     def on_to_executor(self, ctx: Context, _framework: FrameworkEntry, message: ToExecutor) -> None:

@@ -50,7 +50,7 @@ from mesos_actor.protocol.messages.values import (
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from tests.actors.master_parts.task_samples import HALF, A, F, executor
-from tests.actors.master_world import FOUR, ONE, World, status_of, task
+from tests.actors.master_world import FOUR, ONE, World, report, status_of, task
 
 # -- the whole way
 
@@ -234,6 +234,90 @@ def test_a_repeated_accept_does_not_drop_what_the_first_one_launched() -> None:
     world.launch(framework, [offer], task("t"))
 
     assert [state for _, state, _, _ in drops(world)] == ["STAGING"]
+
+
+def test_a_repeated_accept_does_not_overtake_an_executors_result() -> None:
+    world = World()
+    agent_id = world.agent()
+    framework = world.framework()
+    [offer] = world.offers()
+    world.launch(framework, [offer], task("t", executor=executor()))
+    end = replace(status_of("t", TaskState.FINISHED, agent_id), source=Source.EXECUTOR, data=b"result")
+    world.deliver(A, Update(framework, end))
+    world.updates()  # lost on its way to the framework
+
+    world.launch(framework, [offer], task("t", executor=executor()))
+    world.deliver(A, Update(framework, end))  # the agent repeats it
+
+    updates = world.updates()
+    assert {status.data for status in updates} == {b"result"}
+    assert end in updates
+
+
+def test_a_repeated_accept_is_answered_with_the_end_of_a_command() -> None:
+    world = World()
+    agent_id = world.agent()
+    framework = world.framework()
+    [offer] = world.offers()
+    world.launch(framework, [offer], task("t"))
+    world.update(framework, agent_id, TaskState.FINISHED)
+    world.updates()  # lost on its way to the framework
+
+    world.launch(framework, [offer], task("t"))
+
+    assert [status.state for status in world.updates()] == [TaskState.FINISHED]
+
+
+def test_a_repeated_accept_is_answered_while_an_executors_task_runs() -> None:
+    world = World()
+    agent_id = world.agent()
+    framework = world.framework()
+    [offer] = world.offers()
+    world.launch(framework, [offer], task("t", executor=executor()))
+    world.update(framework, agent_id, TaskState.RUNNING)
+    world.updates()  # lost on its way to the framework
+
+    world.launch(framework, [offer], task("t", executor=executor()))
+
+    assert [status.state for status in world.updates()] == [TaskState.RUNNING]
+
+
+def after_a_failover(state: TaskState, executor_id: str) -> tuple[World, FrameworkId, AgentId]:
+    """The new leader knows the task's first update from the agent's registration alone."""
+    world = World()
+    agent_id = world.agent()
+    framework = world.framework()
+    world.start()
+    world.framework(framework_id=framework)
+    history = ((1, state, "", ""),)
+    reported = report(framework, state=state, executor_id=executor_id, update_id="t.c:0", history=history)
+    world.agent(agent_id=agent_id, tasks=[reported])
+    world.updates()
+    return world, framework, agent_id
+
+
+@pytest.mark.parametrize("executor_id", ["e", ""])
+def test_an_end_that_is_acknowledged_before_the_agent_repeats_it_is_forgotten(executor_id: str) -> None:
+    world, framework, agent_id = after_a_failover(TaskState.FINISHED, executor_id)
+
+    world.acknowledge(framework, agent_id)
+    world.deliver(F, Reconcile(framework, ((TaskId("t"), agent_id),)))
+    world.advance(1)
+
+    assert [status.state for status in world.updates()] == [TaskState.GONE]
+
+
+def test_the_late_acknowledgement_of_a_start_leaves_the_result() -> None:
+    world, framework, agent_id = after_a_failover(TaskState.RUNNING, "e")
+    end = replace(status_of("t", TaskState.FINISHED, agent_id, 1), source=Source.EXECUTOR, data=b"result")
+    world.deliver(A, Update(framework, end))
+    world.updates()  # lost on its way to the framework
+
+    world.acknowledge(framework, agent_id)
+    world.deliver(F, Reconcile(framework, ((TaskId("t"), agent_id),)))
+    world.advance(1)
+
+    assert [status.data for status in world.updates()] == [b"result"]
 
 
 def test_valid_offers_of_an_invalid_list_come_back_without_a_filter() -> None:

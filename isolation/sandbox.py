@@ -18,7 +18,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ..protocol.direct_output import MAX_NOTE_BYTES, parse_note, without_former_note
+from ..protocol.direct_output import MAX_NOTE_BYTES, parse_note
 from ..protocol.errors import InvalidInput
 from ..protocol.flow import PIECE_BYTES
 from ..protocol.ids import Address, ContainerId, OperationId, Principal
@@ -222,7 +222,7 @@ def _with_note(sandbox: str, stream: str, piece: FileData) -> FileData:
 
     if direct := parse_note(read_start(NOTE_NAMES[stream]), owner):
         return replace(piece, direct=direct)
-    return without_former_note(piece, stream, read_start, owner)
+    return piece
 
 
 def _read_file(sandbox: str, path: str, offset_bytes: int, length_bytes: int) -> FileData:

@@ -77,8 +77,8 @@ def file_of(template: OutputFile, index: int) -> OutputFile:
             return "%"
         return str(index).zfill(int(placeholder[1] or 0))
 
-    name, receipt, series = (re.sub(_PLACEHOLDER, expand, pattern) for pattern in template.array_patterns)
-    return replace(template, name=name, receipt=receipt, series=series, array_patterns=None)
+    name, receipt, _ = (re.sub(_PLACEHOLDER, expand, pattern) for pattern in template.array_patterns)
+    return replace(template, name=name, receipt=receipt, array_patterns=None)
 
 
 def container_of(array: ArrayName, index: int) -> ContainerId:

@@ -45,15 +45,11 @@ from ..protocol.validation.access import make_teams
 from .accounts import Accounts, RegistryUsage, size_of
 
 VERSION = 9
-"""The version of the rules for applying commands; all masters apply a command with the same version.
-
-The rules below BASE_VERSION serve only to replay a log. An upgrade takes no snapshot, so a work directory of 0.5.0 may
-still hold entries of 0.4.0, which began at version 1 again after each restore. Other rules would give the jobs in such
-a log other ids."""
+"""The version of the rules for applying commands; all masters apply a command with the same version."""
 MAX_AGENTS = 100_000
 """Agents of every state; when full, a lost ephemeral one is forgotten (Mesos: --registry_max_agent_count)."""
 MAX_FRAMEWORKS = 10_000
-"""Live frameworks; at the limit, a new one is refused. From version 7 on, batches do not count."""
+"""Live frameworks; at the limit, a new one is refused. Batches do not count."""
 MAX_BATCHES = 100_000
 MIN_PASSED_BYTES = 1 << 10
 """Smaller passed variables count as this much, which limits their number."""
@@ -149,15 +145,9 @@ class RegistryState:
             found += (table[name] for name in sorted(table, key=_age if by_age else None))
         return tuple(found)
 
-    def raise_version(self, version: int) -> None:
-        """Switch to a newer version of the rules."""
-        self.version = version
-        admitted = [record for record in self.frameworks.values() if record.operation_id]
-        self.by_operation = {self.operation(r.info, r.operation_id): r.framework_id for r in admitted}
-
     def operation(self, info: FrameworkInfo, operation_id: OperationId) -> tuple[Principal, OperationId]:
         """The key in `by_operation`. It includes the principal, so that no client can use up another's ids."""
-        return (info.principal if self.version > 1 else Principal(""), operation_id)
+        return (info.principal, operation_id)
 
     def put(self, record: AnyClusterRecord) -> None:
         before = self.known(type(record), name_in_key(record))

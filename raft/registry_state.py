@@ -16,7 +16,6 @@ from ..protocol import audit, passed_variables
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import AgentId, OperationId, Principal, agent_id, framework_id, id_number
 from ..protocol.keys import key_id
-from ..protocol.messages.access import MAX_SECRET_BYTES
 from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
 from ..protocol.messages.events import EVENT_KINDS, newest_events
 from ..protocol.messages.hosts import Maintenance
@@ -117,23 +116,17 @@ MAX_ALL_PASSED_BYTES = 192 << 20
 MAX_REMOVED_MEMBERS = 32
 """Removed masters that are remembered, so that one that returns can be told."""
 
-_GROWING = (AdmitAgent, UpdateAgent, AdmitFramework, SetWeight)
-"""Commands that version 1 of the rules refuses when the registry is full."""
-
 
 def apply(state: RegistryState, command: Command, principal: Principal = LOCAL) -> Applied | NotApplied:
     """Apply `command` if `principal` is authorized. Before FoundCluster, every other command is refused."""
-    if state.version > 1:
-        if problem := size_error(command):
-            return NotApplied("invalid", problem)
-        if principal not in TRUSTED and (problem := ownership_error(state, command, principal)):
-            return NotApplied("unauthorized", problem)
+    if problem := size_error(command):
+        return NotApplied("invalid", problem)
+    if principal not in TRUSTED and (problem := ownership_error(state, command, principal)):
+        return NotApplied("unauthorized", problem)
     if isinstance(command, FoundCluster):
         return _found_cluster(state, command)
     if state.cluster is None:
         return NotApplied("not-founded", "The cluster has not been founded yet")
-    if state.version == 1 and isinstance(command, _GROWING) and state.size_bytes >= state.max_bytes:
-        return NotApplied("full", state.full_text())
     return _APPLY[type(command)](state, state.cluster, command)
 
 
@@ -197,15 +190,14 @@ def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAge
     new = AgentRecord(
         agent_id(cluster.cluster_id, cluster.next_agent), info, command.registration, "admitted", command.now_us
     )
-    if state.version >= 7:
-        new = replace(new, key_id=command.key_id)
+    new = replace(new, key_id=command.key_id)
     if command.inherits_cordon:
         new = replace(new, cordon=state.cordon_of_host(info.hostname))
-    if state.version > 1 and (problem := state.room_error(new)):
+    if problem := state.room_error(new):
         return NotApplied("full", problem)
     removed: tuple[str, ...] = ()
     if len(state.agents) >= state.max_agents:
-        forgettable = _oldest((r for r in state.agents.values() if _may_forget(state, r)), 1)
+        forgettable = _oldest((r for r in state.agents.values() if _may_forget(r)), 1)
         if not forgettable:
             return NotApplied(
                 "full",
@@ -237,12 +229,11 @@ def _update_agent(state: RegistryState, _cluster: ClusterRecord, command: Update
     record = _known_agent(state, command.agent_id)
     if isinstance(record, NotApplied):
         return record
-    key = command.key_id if state.version >= 7 else ""
-    if record.state == "admitted" and record.info == command.info and record.key_id == key:
+    if record.state == "admitted" and record.info == command.info and record.key_id == command.key_id:
         return Applied((record,))
     since = record.since_us if record.state == "admitted" else command.now_us
-    changed = replace(record, info=command.info, state="admitted", since_us=since, volumes=(), key_id=key)
-    if state.version > 1 and (problem := state.room_error(changed)):
+    changed = replace(record, info=command.info, state="admitted", since_us=since, volumes=(), key_id=command.key_id)
+    if problem := state.room_error(changed):
         return NotApplied("full", problem)
     state.put(changed)
     return Applied((changed,), state.make_room())
@@ -254,7 +245,7 @@ def _mark_unreachable(state: RegistryState, _cluster: ClusterRecord, command: Ma
         return record
     if record.state != "unreachable":
         record = replace(record, state="unreachable", since_us=command.now_us)
-        if state.version >= 4 and command.volumes != ():
+        if command.volumes != ():
             listed = replace(record, volumes=command.volumes)
             record = replace(record, volumes=None) if state.room_error(listed) else listed
         state.put(record)
@@ -297,27 +288,26 @@ def _admit_framework(
         return NotApplied("removed", "Framework has been removed") if record.removed else Applied((record,))
     if problem := _count_error(state, job):
         return NotApplied("full", problem)
-    reserved = command.numbers if state.version >= 6 else 0
-    number = max(cluster.next_framework, 1 if reserved else 0)
+    number = max(cluster.next_framework, 1 if command.numbers else 0)
     new = FrameworkRecord(
-        framework_id(cluster.cluster_id, number, command.token if state.version > 1 else ""),
+        framework_id(cluster.cluster_id, number, command.token),
         command.info,
         since_us=command.now_us,
         operation_id=command.operation_id,
         job=job,
     )
-    if state.version > 1 and (problem := _bound_error(state, new, command)):
+    if problem := _bound_error(state, new, command):
         return NotApplied("full", problem)
     state.put(new)
-    cluster = replace(cluster, next_framework=number + max(1, reserved))
+    cluster = replace(cluster, next_framework=number + max(1, command.numbers))
     state.put(cluster)
     return Applied((new, cluster), state.make_room(new.info.principal, command.max_bytes))
 
 
 def _count_error(state: RegistryState, job: StoredJob | None) -> str | None:
     """Why the registry takes no further framework with this job, or None."""
-    batches = state.accounts.batches if state.version >= 7 else 0
-    if state.version >= 7 and is_batch(job):
+    batches = state.accounts.batches
+    if is_batch(job):
         return (
             f"The registry holds {batches} batches, which is its limit; let some batches end"
             if batches >= MAX_BATCHES
@@ -337,10 +327,10 @@ def _bound_error(state: RegistryState, new: FrameworkRecord, command: AdmitFrame
     accounts = state.team_accounts(new.info.principal)
     holder = state.access.holder_text(new.info.principal)
     bound = command.max_frameworks
-    batches = sum(account.batches for account in accounts) if state.version >= 7 else 0
+    batches = sum(account.batches for account in accounts)
     others = sum(account.live for account in accounts) - batches
 
-    if state.version >= 7 and is_batch(new.job):
+    if is_batch(new.job):
         if 0 < bound <= batches:
             return (
                 f"{holder} has {batches} batches; the bound is {bound} (max_batches_per_principal): let some end, or"
@@ -367,13 +357,12 @@ def _update_framework(state: RegistryState, _cluster: ClusterRecord, command: Up
         return NotApplied("unknown-framework", f"Framework {command.framework_id} is not known")
     if record.removed:
         return NotApplied("removed", "Framework has been removed")
-    info = command.info
-    if state.version > 1:  # an update never changes a framework's owner
-        info = replace(info, principal=record.info.principal, user=record.info.user)
+    # An update never changes a framework's owner.
+    info = replace(command.info, principal=record.info.principal, user=record.info.user)
     if record.job is not None:  # only the submitted name is known to be unique
         info = replace(info, name=record.info.name)
     changed = replace(record, info=info, deadline_us=command.deadline_us)
-    if state.version > 1 and info != record.info:  # otherwise only the deadline changes, which is never refused
+    if info != record.info:  # otherwise only the deadline changes, which is never refused
         if problem := info_error(command):
             return NotApplied("invalid", problem)
         if problem := state.account_error(changed, command.max_bytes):
@@ -390,9 +379,9 @@ def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: Re
         return Applied((record,))
     outcome = command.outcome.encode("utf-8", "replace")[:MAX_OUTCOME_BYTES].decode("utf-8", "ignore")
     changed = replace(record, removed=True, deadline_us=0, since_us=command.now_us, outcome=outcome)
-    if state.version >= 9 and command.awaits_history:
+    if command.awaits_history:
         changed = replace(changed, awaits_history=True)
-    changed = replace(changed, job=job_after_removal(changed, state.version))
+    changed = replace(changed, job=job_after_removal(changed))
     state.put(changed)
     return Applied((changed,), _evict_surplus(state))
 
@@ -402,7 +391,7 @@ def _archive_frameworks(state: RegistryState, _cluster: ClusterRecord, command: 
     for record in filter(None, map(state.frameworks.get, command.framework_ids)):
         if record.awaits_history:
             changed = replace(record, awaits_history=False)
-            changed = replace(changed, job=job_after_removal(changed, state.version))
+            changed = replace(changed, job=job_after_removal(changed))
             state.put(changed)
             archived.append(changed)
 
@@ -611,7 +600,7 @@ def _set_weight(state: RegistryState, _cluster: ClusterRecord, command: SetWeigh
     if command.role not in state.weights and len(state.weights) >= MAX_WEIGHTS:
         return NotApplied("full", f"{MAX_WEIGHTS} roles have a weight, which is the limit")
     record = WeightRecord(command.role, command.weight_milli)
-    if state.version > 1 and (problem := state.room_error(record)):
+    if problem := state.room_error(record):
         return NotApplied("full", problem)
     state.put(record)
     return Applied((record,), state.make_room())
@@ -714,19 +703,11 @@ def _append_audit(state: RegistryState, _cluster: ClusterRecord, command: Append
     return Applied(tuple(record for record in changed if record.principal in records), removed)
 
 
-def _weight(state: RegistryState, secret: SecretRecord) -> int:
-    """The bytes that a secret counts as. Each waiting job may have passed variables, so those count by their size."""
-    if state.version >= 7:  # they have their own limit
-        return 0 if passed_variables.is_passed(secret.path) else MAX_SECRET_BYTES
-    is_passed = state.version >= 6 and f"/{passed_variables.PREFIX}" in secret.path
-    return min(MAX_SECRET_BYTES, max(len(secret.sealed), MAX_SECRET_BYTES // 16)) if is_passed else MAX_SECRET_BYTES
-
-
 def _secrets_error(state: RegistryState, secret: SecretRecord, replaced: SecretRecord | None) -> str | None:
     """Why the team may not set this secret, or None."""
     team = set(state.access.teammates(Principal(secret.principal)))
     holder = state.access.holder_text(secret.principal)
-    if state.version >= 7 and passed_variables.is_passed(secret.path):
+    if passed_variables.is_passed(secret.path):
         advice = "let some jobs end, or pass on fewer variables"
         if sum(state.passed_bytes[name] for name in team) + passed_bytes(secret) > MAX_PASSED_BYTES:
             return f"{holder} has jobs with {MAX_PASSED_BYTES >> 20} MiB of variables, which is the limit; {advice}"
@@ -735,7 +716,8 @@ def _secrets_error(state: RegistryState, secret: SecretRecord, replaced: SecretR
         return None
 
     others = (other for other in state.tables[SecretRecord].values() if other is not replaced)
-    if sum(_weight(state, other) for other in others if other.principal in team) >= MAX_SECRETS * MAX_SECRET_BYTES:
+    paths = (other.path for other in others if other.principal in team)
+    if sum(not passed_variables.is_passed(path) for path in paths) >= MAX_SECRETS:
         return f"{holder} has set {MAX_SECRETS} secrets, which is the limit; remove some"
     return None
 
@@ -758,14 +740,14 @@ def _set_secret(state: RegistryState, _cluster: ClusterRecord, command: SetSecre
     return Applied((record,), state.make_room())
 
 
-def _may_forget(state: RegistryState, agent: AgentRecord) -> bool:
+def _may_forget(agent: AgentRecord) -> bool:
     """A forgotten agent cannot return, and the work directory of a lasting one has homes, volumes and results."""
-    return agent.state == "unreachable" and (agent.info.ephemeral or state.version < 9)
+    return agent.state == "unreachable" and agent.info.ephemeral
 
 
 def _collect(state: RegistryState, _cluster: ClusterRecord, command: CollectRecords) -> Applied | NotApplied:
     before = command.before_us
-    agents = [r for r in state.agents.values() if _may_forget(state, r) and r.since_us < before and r.volumes == ()]
+    agents = [r for r in state.agents.values() if _may_forget(r) and r.since_us < before and r.volumes == ()]
     frameworks = [r for r in state.frameworks.values() if r.removed and not r.awaits_history and r.since_us < before]
     invitations = [invitation for _, invitation in sorted(state.invitations.items()) if invitation.expires_us < before]
     return Applied((), (*map(state.drop, agents), *map(state.drop, frameworks), *map(state.drop, invitations)))

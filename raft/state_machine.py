@@ -20,6 +20,7 @@ from ..protocol import releases
 from ..protocol.errors import StorageError
 from ..protocol.ids import OperationId, Principal, Term
 from ..protocol.messages.registry import (
+    BASE_VERSION,
     AnyClusterRecord,
     AppendAudit,
     ChangeMembers,
@@ -145,6 +146,11 @@ def decode_proposal(data: bytes) -> Proposal | None:
         raise StorageError(_newer(f"a command that this release cannot read ({error})")) from error
     if proposal.version > FORMAT_VERSION:
         raise StorageError(_newer(f"commands of version {proposal.version}, and this release knows {FORMAT_VERSION}"))
+    if proposal.version < BASE_VERSION:
+        raise StorageError(
+            f"the registry holds commands of version {proposal.version}, which a release before 0.6 wrote and this one "
+            "cannot apply; export a backup with mesos-actor 0.6, and restore it in a new work directory"
+        )
     if isinstance(proposal.command, FoundCluster | RaiseRelease):
         _check_release(proposal.command.release)
     return proposal
@@ -166,7 +172,7 @@ class RegistryStateMachine:
     def __init__(self, max_agents: int = MAX_AGENTS, max_frameworks: int = MAX_FRAMEWORKS) -> None:
         self.max_agents = max_agents
         self.max_frameworks = max_frameworks
-        self.state = RegistryState(max_agents, max_frameworks, version=1)
+        self.state = RegistryState(max_agents, max_frameworks, version=BASE_VERSION)
         #: client -> number -> outcome, each oldest first
         self._clients: OrderedDict[str, OrderedDict[int, CommandOutcome]] = OrderedDict()
         #: request id -> outcome, oldest first
@@ -208,8 +214,7 @@ class RegistryStateMachine:
         return Result(proposal.operation_id, outcome)
 
     def _use_version(self, version: int) -> None:
-        if version > self.state.version:
-            self.state.raise_version(version)
+        self.state.version = max(self.state.version, version)
 
     def _remember(self, client: str, number: int, kept: CommandOutcome) -> None:
         mine = self._clients.setdefault(client, OrderedDict())

@@ -78,10 +78,6 @@ def _choose_directory(base: Path, host: _Host) -> Path:
     if own:
         return own[0]
 
-    # Release 0.5.0 kept the state in `base` itself, and recorded no host. Its master and agent may be on two hosts.
-    if None in owners[base] and any(entry.name != HOSTS_DIRECTORY for entry in base.glob("*")):
-        return base
-
     # A host that was renamed keeps the directory with its former name.
     names = itertools.chain([host.name], (f"{host.name}.{number}" for number in itertools.count(2)))
     candidates = (base / HOSTS_DIRECTORY / name for name in names)

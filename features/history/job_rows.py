@@ -66,7 +66,7 @@ def _pack(record: FrameworkRecord) -> bytes:
 
 
 def to_record(row: FrameworkHistory, *, with_log: bool) -> FrameworkRecord:
-    """Return the record of an ended job. A row of 0.4.0 gives neither labels nor a log."""
+    """Return the record of an ended job. A job that was too large to pack has neither labels nor a log."""
     labels = {KIND_LABEL: row.kind} if row.kind else {}
     roles = tuple(map(Role, row.role.split()))
     info = FrameworkInfo(row.name, roles=roles, labels=labels, principal=Principal(row.principal))

@@ -24,7 +24,6 @@ from .batch.scheduler import Batch
 from .default_memory import MEMORY_SHARE, MemoryDefaults, questions_of, with_memory
 from .hosting.submission import Submission
 from .specs.cron import CronSpec, MakeSchedule, cron_spec
-from .specs.former_defaults import NEW_DEFAULTS, with_former_defaults
 from .specs.jobs import batch_spec
 from .summary import CRON_LABEL, is_over
 
@@ -103,10 +102,7 @@ class Cron(BuiltInFramework):
     def on_start(self) -> None:
         self.suppress()
         if SPEC_KEY in self.kept:
-            data = json.loads(self.kept[SPEC_KEY])
-            if NEW_DEFAULTS not in self.kept:
-                data = with_former_defaults(data)
-            self._set_spec(cron_spec(data))
+            self._set_spec(cron_spec(json.loads(self.kept[SPEC_KEY])))
 
         runs = [msgspec.json.decode(data, type=Run) for key, data in self.kept.items() if key.startswith(_RUN)]
         self.runs = {run.number: run for run in sorted(runs, key=lambda run: run.number)}
@@ -391,7 +387,7 @@ class Cron(BuiltInFramework):
         labels_before = self.labels
         self._set_spec(spec)
         self.persist(SPEC_KEY, msgspec.json.encode(spec.to_file()))
-        self.persist(NEW_DEFAULTS, b"true")
+        self.persist("new-defaults", b"true")  # without this record, 0.6 would give the spec other defaults
         if self.labels != labels_before:
             self.update_info()
         if spec.batch_keys != before.batch_keys:

@@ -30,8 +30,6 @@ from .request import MAX_ARRAY_TASKS, NO_INDEX, Request, array_text, runs_of
 
 QUERY = "slurm/jobs"
 ENDED_QUERY = "slurm/ended"
-UNDESCRIBED = "undescribed"
-"""The only key in the row of a batch that 0.4.0 has put into the history without its labels. It has the number."""
 TRIAL_QUERY = "slurm/trial"
 RELEASED = "failed: salloc's command exited with "
 """With a status, the outcome of such a job."""

@@ -23,10 +23,9 @@ from ...actors.leader_state.entries import FrameworkEntry, TaskEntry
 from ...actors.leader_term import LeaderTerm
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
-from ...protocol.messages.jobs import KIND_LABEL
 from ...protocol.messages.registry import FrameworkRecord
 from ..history.ended_jobs import EndedJobs, JobRows
-from .listing import ENDED_QUERY, QUERY, UNDESCRIBED, TaskAttempt
+from .listing import ENDED_QUERY, QUERY, TaskAttempt
 from .request import LABEL
 
 if TYPE_CHECKING:
@@ -49,8 +48,6 @@ class JobQuery:
 
 
 def _ended_row(view: View, job: FrameworkRecord, match: Mapping[str, str]) -> JsonObject | None:
-    if job.job is None and job.info.labels == {KIND_LABEL: "batch"} and not job.info.failover_timeout_ms:
-        return {UNDESCRIBED: id_number(job.framework_id)}
     if not _is_listed(job, since_us=0):
         return None
 

@@ -122,7 +122,7 @@ class Reply(Struct, array_like=True, frozen=True):
     output: tuple[bytes, bytes] = (b"", b"")
     """What is new in the worker's stdout and stderr. Sent once, and only to programs."""
     takes_manifests: bool = False
-    """An actor sets this, because a caller of 0.5.0 sends no manifests otherwise."""
+    """Unused. The messages inside tasks keep every field of the previous release."""
     question: Question | None = None
     """If set, the frame only asks about the caller's large values."""
 
@@ -174,7 +174,7 @@ class Code(Struct, frozen=True):
 
     python: tuple[int, int]
     archive: bytes
-    """Empty, except in actors that 0.4.0 has spawned and their children: a zip file in place of `Spec.workdir`."""
+    """Unused and empty. The previous release requires the field."""
     pickles: bytes
     """The class, then lists of (function or class, the names in its annotations), ending with an empty list."""
     cwd: bytes = b""

@@ -272,9 +272,7 @@ class Mailbox:
         output = self._read_output() if session.channel.startswith(self._reader) else (b"", b"")
         fields = (received, first, results, has_gap, closed_at, False, self._reason or "", output)
         session.has_gap &= not is_last
-        self._reply(
-            session.peer, encode(Reply(self._task_id, session.channel, session.number, *fields, takes_manifests=True))
-        )
+        self._reply(session.peer, encode(Reply(self._task_id, session.channel, session.number, *fields)))
 
     def _open(self, channel: str) -> Session:
         if len(self.sessions) >= MAX_SESSIONS:

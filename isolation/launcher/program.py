@@ -50,7 +50,7 @@ class Shortcut(NamedTuple):
     """The absolute paths of standard input, output and error. The directories of the last two are created."""
     appends: bool
     notice: str
-    """Only for a launcher of 0.5.0, which writes this to the sandbox's standard output instead of leaving a note."""
+    """Unused and empty. A launcher of 0.6 requires the field."""
     folders: list[str]
     """To create, parents first."""
     scripts: dict[str, bytes]

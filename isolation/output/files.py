@@ -73,7 +73,7 @@ class Layout(msgspec.Struct, frozen=True, omit_defaults=True):
     dropped: tuple[int, ...] = ()
     """Inodes of former pieces, to be removed."""
     head_bytes: int = 0
-    """The size of the head. A stream that 0.4.0 has rotated has none."""
+    """The size of the head."""
 
 
 class Span(msgspec.Struct, frozen=True):

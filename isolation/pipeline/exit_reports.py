@@ -73,7 +73,7 @@ def exit_of(event: dict[str, Any]) -> ContainerExited:
 
 
 def reading_of(event: dict[str, Any]) -> Reading:
-    """What the launcher's exit event tells about memory. An exit that 0.4.0 has logged lacks the use of files."""
+    """What the launcher's exit event tells about memory."""
     _, peak_bytes, *file_io_bytes = event.get("used") or (0, 0)
     return Reading(process_peak_bytes=peak_bytes, file_io_bytes=sum(file_io_bytes))
 

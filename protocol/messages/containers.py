@@ -400,7 +400,7 @@ class OutputConsumed(Message, frozen=True):
 
 
 REMOVED = "its sandbox is not there any more"
-"""Programs of 0.5.0 recognize the `FileProblem` "removed" by this beginning, and "path" by `path: `."""
+"""How the error of the `FileProblem` "removed" begins."""
 NOT_SAVED = "it is lost with its host; the masters have no copy"
 """The leader's error for what is not among the saved results."""
 STDIN = "stdin"

@@ -10,9 +10,7 @@ from typing import Any
 
 from ..ids import ContainerId, FrameworkId, Principal
 from .base import Message
-
-# An `srun` of 0.5.0 may load this file after an upgrade, beside the older modules that it has loaded already.
-from .containers import DirectoryEntry  # type: ignore[attr-defined]
+from .values import DirectoryEntry
 
 
 class ActorFailed(Message, frozen=True):

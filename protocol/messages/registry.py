@@ -396,9 +396,9 @@ class AdmitAgent(Message, frozen=True):
     registration: str
     now_us: int
     key_id: str = ""
-    """As in AgentRecord. Stored from version 7 on."""
+    """As in AgentRecord."""
     inherits_cordon: bool = False
-    """Whether it gets the cordon of another agent with its host name. False in entries that 0.4.0 has inherited."""
+    """Whether it gets the cordon of another agent with its host name."""
 
 
 class UpdateAgent(Message, frozen=True):
@@ -408,7 +408,7 @@ class UpdateAgent(Message, frozen=True):
     info: AgentInfo
     now_us: int
     key_id: str = ""
-    """As in AgentRecord. Stored from version 7 on."""
+    """As in AgentRecord."""
 
 
 class MarkUnreachable(Message, frozen=True):
@@ -417,7 +417,7 @@ class MarkUnreachable(Message, frozen=True):
     agent_id: AgentId
     now_us: int
     volumes: tuple[tuple[str, str], ...] | None = ()
-    """As in AgentRecord. Stored from version 4 on."""
+    """As in AgentRecord."""
 
 
 class MarkGone(Message, frozen=True):
@@ -434,7 +434,7 @@ class ForgetAgents(Message, frozen=True):
     keys_until_us: int
     records_until_us: int
     retires_keys: bool = False
-    """Whether a revoked key stays in the registry as a retired one. False in entries that 0.4.0 has inherited."""
+    """Whether a revoked key stays in the registry as a retired one."""
 
 
 class AdmitFramework(Message, frozen=True):
@@ -446,8 +446,8 @@ class AdmitFramework(Message, frozen=True):
     token: str = ""
     """The unguessable part of the id."""
     max_frameworks: int = 0
-    """The limit on frameworks per principal, from the leader's settings; 0: no per-principal limit. From version 7
-    on, batches and other frameworks are counted apart."""
+    """The limit on frameworks per principal, from the leader's settings; 0: no per-principal limit. Batches
+    and other frameworks are counted apart."""
     max_bytes: int = 0
     """The limit on the total size of that principal's framework records."""
     numbers: int = 0
@@ -471,7 +471,7 @@ class RemoveFramework(Message, frozen=True):
     now_us: int
     outcome: str = ""
     awaits_history: bool = False
-    """Whether the masters keep a history. Before version 9 this has no effect."""
+    """Whether the masters keep a history."""
 
 
 class ArchiveFrameworks(Message, frozen=True):
@@ -680,7 +680,7 @@ class AddJobKey(Message, frozen=True):
 
 
 class AddHttpSecrets(Message, frozen=True):
-    """Registers `new`. Only 0.4.0 wrote `from_files`, which are registered if this is the first such command."""
+    """Registers `new`. `from_files` is always empty, but the previous release requires the field."""
 
     from_files: tuple[HttpSecretRecord, ...]
     new: HttpSecretRecord | None = None

@@ -26,7 +26,7 @@ from .questions import Refused as Refused
 from .values import ArrayName, Demand, Filters, FrameworkInfo, InstanceEnd, KeptRoom, Launch, NamedPort, Offer, Status
 
 EXPIRED = "Framework has been removed: it was disconnected for longer than its failover timeout"
-"""The text of the refusal `removed` for a Subscribe that comes too late. Programs of 0.5.0 recognize it."""
+"""The text of the refusal `removed` for a Subscribe that comes too late."""
 
 # -- framework to master --------------------------------------------------------------------------------------------
 

@@ -144,18 +144,12 @@ MAX_KEPT_SUBMISSION_BYTES = 4 << 10
 ADMISSION_PERCENT = 75
 """The part of a principal's space that new jobs may fill. The rest is for the state of its running jobs."""
 BATCH_ADMISSION_PERCENT = 70
-"""From version 7 on, batches stop here, in a principal's space and in everybody's, so that a service still fits."""
+"""Batches stop here, in a principal's space and in everybody's, so that a service still fits."""
 
 
-def _share_names(state: RegistryState, first: FrameworkInfo, other: FrameworkInfo) -> bool:
+def _share_names(first: FrameworkInfo, other: FrameworkInfo) -> bool:
     """Whether two jobs need different names: those of one top-level role do."""
-    first_ending = qualified_name("", first.roles)
-    other_ending = qualified_name("", other.roles)
-    if state.version >= 7:
-        return dns_name(first_ending) == dns_name(other_ending)
-
-    is_seen = state.access.may_see(first.principal, other) or state.access.may_see(other.principal, first)
-    return is_seen or first_ending == other_ending
+    return dns_name(qualified_name("", first.roles)) == dns_name(qualified_name("", other.roles))
 
 
 def existing_job(state: RegistryState, command: CreateJob) -> FrameworkRecord | None:
@@ -173,7 +167,7 @@ def existing_job(state: RegistryState, command: CreateJob) -> FrameworkRecord | 
     if scope == "principal":
         jobs = (record for record in jobs if record.info.principal == info.principal)
     else:
-        jobs = (record for record in jobs if _share_names(state, record.info, info))
+        jobs = (record for record in jobs if _share_names(record.info, info))
     return min(jobs, key=lambda record: (record.info.principal != info.principal, record.framework_id), default=None)
 
 
@@ -188,7 +182,7 @@ def job_name_conflict(state: RegistryState, command: CreateJob) -> str | None:
         for record in state.frameworks.values()
         if not record.removed and record.job and record.job.properties.has_copies
     )
-    for service in (service for service in services if _share_names(state, service.info, info)):
+    for service in (service for service in services if _share_names(service.info, info)):
         if service is not own and dns_name(service.info.name) == dns_name(info.name):
             return f"name: {info.name!r} and the service {service.info.name!r} are one name in DNS; choose another"
     return None
@@ -198,7 +192,7 @@ def job_admission_error(state: RegistryState, command: CreateJob) -> str | None:
     """Why the principal has no room for the whole submission, or None."""
     principal = command.admit.info.principal
     percent = ADMISSION_PERCENT
-    if state.version >= 7 and is_batch(command.job):
+    if is_batch(command.job):
         percent = BATCH_ADMISSION_PERCENT
         taken_bytes = state.accounts.live_bytes
         if taken_bytes + command.size_bytes > state.max_bytes // 2 * percent // 100:
@@ -233,7 +227,7 @@ def job_with_chunk(job: StoredJob, command: AppendToJob) -> StoredJob | str:
     return replace(job, chunks=chunks, next_index=job.next_index + 1, wait=None)
 
 
-def job_after_removal(record: FrameworkRecord, version: int) -> StoredJob | None:
+def job_after_removal(record: FrameworkRecord) -> StoredJob | None:
     """Return the job of a removed framework, by this version of the rules.
 
     The history takes no files' contents. So a batch keeps its log, with the files for `submit --again`, if the batch is
@@ -248,12 +242,12 @@ def job_after_removal(record: FrameworkRecord, version: int) -> StoredJob | None
     if not job.properties.runs_to_completion:
         return replace(job, chunks=())
 
-    may_lose_results = version >= 7 and OUTPUT_LABEL in record.info.labels
+    may_lose_results = OUTPUT_LABEL in record.info.labels
     if record.outcome != "finished" or may_lose_results:
         return job
     if not job.chunks or len(job.chunks[0]) > MAX_KEPT_SUBMISSION_BYTES:
         return replace(job, chunks=())
-    return job if version >= 9 else replace(job, chunks=job.chunks[:1])
+    return job
 
 
 # -- the keys of hosts that are gone ----------------------------------------------------------------------------------

@@ -26,8 +26,6 @@ from ...protocol.messages.registry import (
 from ...protocol.ownership import JOB_PRINCIPAL
 from ..registry_records import Applied, NotApplied, RegistryState
 
-SPENT_JOB_KEYS_VERSION = 8
-"""From this version on, a job's revoked key stays as an expired one until the job ends, so it is never issued again."""
 MAX_JOB_KEYS = 2_000
 MAX_INVITATIONS = 1_000
 """When full, a spent one is forgotten."""
@@ -151,13 +149,14 @@ def remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKe
             problem = f"{count} users and agents have" if count else "No key or invitation has"
             return NotApplied("invalid", f"{problem} the name {name!r}; give an ID from: mesos-actor keys list")
         found = [*of_user, *made, *of_hosts]
-        if of_user and state.version >= SPENT_JOB_KEYS_VERSION:
+        if of_user:
             found += (key for key in state.keys.values() if key.user == JOB_PRINCIPAL + name)
 
     spent = []
     removed = []
     for record in found:
-        if isinstance(record, KeyRecord) and state.version >= SPENT_JOB_KEYS_VERSION and _has_live_job(state, record):
+        # A job's revoked key stays as an expired one until the job ends, so it is never issued again.
+        if isinstance(record, KeyRecord) and _has_live_job(state, record):
             spent.append(replace(record, is_expired=True))
             state.put(spent[-1])
         else:

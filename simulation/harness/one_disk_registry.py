@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ...actors.actor import Actor, Context, handles
+from ...protocol import releases
 from ...protocol.ids import Address, ClusterId, Role, Term, local
 from ...protocol.messages.clients import WhoLeads
 from ...protocol.messages.registry import (
@@ -39,7 +40,8 @@ class OneDiskRegistry(Actor):
         ctx.persist(STARTS, WeightRecord(Role(STARTS), self.term))
         self.state = RegistryState.load(record for record in kept.values() if isinstance(record, AnyClusterRecord))
         if self.state.cluster is None:
-            founded = apply(self.state, FoundCluster(ClusterId(f"{ctx.rng.getrandbits(64):016x}"), (), "", ctx.now_us))
+            cluster_id = ClusterId(f"{ctx.rng.getrandbits(64):016x}")
+            founded = apply(self.state, FoundCluster(cluster_id, (), "", ctx.now_us, release=str(releases.THIS)))
             assert isinstance(founded, Applied)
             for record in founded.records:
                 ctx.persist(key_of(record), record)

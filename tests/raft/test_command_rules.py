@@ -56,9 +56,8 @@ def test_what_is_kept_of_a_removed_job(kind: JobKind, outcome: str, first_bytes:
 
     record = FrameworkRecord(FrameworkId("f"), FrameworkInfo("f"), removed=True, outcome=outcome, job=job)
 
-    assert job_after_removal(record, version=8) == replace(job, chunks=job.chunks[:kept])
-    assert job_after_removal(record, version=9) == (job if kept else replace(job, chunks=()))
-    assert job_after_removal(replace(record, awaits_history=True), version=9) == job
+    assert job_after_removal(record) == (job if kept else replace(job, chunks=()))
+    assert job_after_removal(replace(record, awaits_history=True)) == job
 
 
 def test_new_jobs_may_fill_three_quarters_of_a_principals_space() -> None:

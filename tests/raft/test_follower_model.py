@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.ids import OperationId, Role, Term
 from mesos_actor.protocol.messages.raft import Appended, LogEntry
-from mesos_actor.protocol.messages.registry import SetWeight
+from mesos_actor.protocol.messages.registry import BASE_VERSION, SetWeight
 from mesos_actor.raft.state_machine import Proposal, encode_proposal
 from tests.raft.group import Lone
 
@@ -20,7 +20,11 @@ FIRST = 3
 
 def entry_of(index: int, term: int) -> LogEntry:
     command = SetWeight(Role("r"), 1 + index * 1_000 + term)
-    return LogEntry(index, Term(term), encode_proposal(Proposal(OperationId(f"x-P{index}"), Term(term), command)))
+    return LogEntry(
+        index,
+        Term(term),
+        encode_proposal(Proposal(OperationId(f"x-P{index}"), Term(term), command, version=BASE_VERSION)),
+    )
 
 
 FOUNDING = LogEntry(2, Term(1), Lone().replica.journal[1][0])

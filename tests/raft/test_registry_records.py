@@ -247,19 +247,6 @@ def test_each_principal_has_operations_of_its_own() -> None:
     assert [r.info.principal for r in s.frameworks.values()] == [ALICE, BOB]
 
 
-def test_the_first_registry_version_counts_ids_and_checks_no_principal() -> None:
-    """As a master of an older release applies the same commands, until the last one is replaced."""
-    s = RegistryState(version=1)
-    apply(s, FOUND)
-
-    assert done(apply(s, AdmitFramework(of(ALICE), OperationId("o"), 1, "token"), ALICE)).framework_id == F0
-    assert done(apply(s, AdmitFramework(of(BOB), OperationId("o"), 1, "token"), BOB)).framework_id == F0
-    assert done(apply(s, UpdateFramework(F0, of(BOB)), BOB)).info.principal == BOB
-    s.raise_version(2)
-    assert done(apply(s, AdmitFramework(of(BOB), OperationId("o"), 1, "token"), BOB)).framework_id == F0
-    assert denied(apply(s, RemoveFramework(F0, 1), ALICE))[0] == "unauthorized"
-
-
 def test_an_operation_admits_one_framework() -> None:
     s = state()
     first = apply(s, AdmitFramework(FRAMEWORK, OperationId("o"), 1))
@@ -561,17 +548,6 @@ def test_oversized_values_are_refused(command: Any, field: str) -> None:
     assert len(text) < 200
 
 
-def test_what_an_older_release_kept_stays_good() -> None:
-    """By the first rules there was no bound: such a framework still gets its deadline, comes back, and ends."""
-    s, long = RegistryState(version=1), FrameworkInfo("f", labels={"a": "b" * 65_536})
-    apply(s, FOUND)
-    apply(s, AdmitFramework(long, OperationId("o" * 10**6), 1))
-    s.raise_version(2)
-
-    assert done(apply(s, UpdateFramework(F0, long, 7, max_bytes=1))).deadline_us == 7
-    assert done(apply(s, RemoveFramework(F0, 8))).removed
-
-
 INFOS = st.sampled_from([of(ALICE), of(BOB), FrameworkInfo("long", labels={"a": "b" * 300}, principal=BOB)])
 MANY = st.one_of(
     COMMANDS,
@@ -588,9 +564,9 @@ MANY = st.one_of(
 
 
 @settings(max_examples=60)
-@given(st.lists(MANY, max_size=40), st.sampled_from([1, 2]))
-def test_accounts_add_up_whatever_happens(commands: list[Any], version: int) -> None:
-    s = RegistryState(max_agents=2, max_frameworks=5, version=version)
+@given(st.lists(MANY, max_size=40))
+def test_accounts_add_up_whatever_happens(commands: list[Any]) -> None:
+    s = RegistryState(max_agents=2, max_frameworks=5)
     s.max_bytes = 2_000
     apply(s, FOUND)
     for command in commands:
@@ -604,7 +580,7 @@ def test_accounts_add_up_whatever_happens(commands: list[Any], version: int) -> 
         assert sum(account.live for account in accounts) == s.live_frameworks
         assert sum(len(account.removed) for account in accounts) == len(s.frameworks) - s.live_frameworks
         assert all(account.live or account.removed for account in accounts)
-    again = RegistryState.load(s.records(), version=version)
+    again = RegistryState.load(s.records())
     assert {p: (a.live, a.removed) for p, a in again.accounts.of.items()} == {
         p: (a.live, a.removed) for p, a in s.accounts.of.items()
     }
@@ -617,25 +593,11 @@ def test_the_journal_is_bounded_and_takes_no_event_twice() -> None:
     assert done(apply(s, AppendEvents("tasks", events[-9:]))).events == events[5:]
 
 
-@pytest.mark.parametrize(("version", "numbers"), [(5, [0, 1, 2]), (6, [1, 4, 5])])
-def test_a_job_reserves_numbers_and_is_never_job_0(version: int, numbers: list[int]) -> None:
+def test_a_job_reserves_numbers_and_is_never_job_0() -> None:
     s = state()
-    s.version = version
     admits = (AdmitFramework(of(ALICE), OperationId(f"o{at}"), 1, numbers=n) for at, n in enumerate((3, 1, 0)))
 
-    assert numbers == [id_number(done(apply(s, one)).framework_id) for one in admits]
-
-
-@pytest.mark.parametrize(("name", "size_bytes", "most"), [("a", 1, 2), (PREFIX, 1, 32), (PREFIX, 1 << 15, 4)])
-def test_in_version_6_passed_variables_count_by_their_size(
-    name: str, size_bytes: int, most: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("mesos_actor.raft.registry_state.MAX_SECRETS", 2)
-    s = state()
-    s.version = 6
-    outcomes = [apply(s, SetSecret(f"*/{name}{at}", bytes(size_bytes), ALICE)) for at in range(40)]
-
-    assert most == sum(isinstance(one, Applied) for one in outcomes)
+    assert [id_number(done(apply(s, one)).framework_id) for one in admits] == [1, 4, 5]
 
 
 def test_passed_variables_have_limits_of_their_own(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,12 +6,11 @@ import pytest
 
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import StorageError
-from mesos_actor.protocol.ids import OperationId, Principal, Role, Term
+from mesos_actor.protocol.ids import OperationId, Role, Term
 from mesos_actor.protocol.messages.registry import BASE_VERSION, Propose, RaiseRelease, SetWeight
 from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, encode_proposal, proposal_of
 from tests.raft.group import founded
 
-ALICE = Principal("alice")
 NEXT_VERSION = BASE_VERSION + 1
 
 
@@ -26,7 +25,7 @@ def test_newer_rules_begin_with_the_finish_and_stop_an_older_replica(monkeypatch
     older = founded(1).up["a"].machine
     replica = founded(1).up["a"]
     following = releases.THIS._replace(minor=releases.THIS.minor + 1)
-    finish = encode_proposal(Proposal(OperationId("x-P1"), Term(1), RaiseRelease(str(following))))
+    finish = encode_proposal(Proposal(OperationId("x-P1"), Term(1), RaiseRelease(str(following)), version=BASE_VERSION))
     with monkeypatch.context() as patch:
         patch.setattr(releases, "THIS", following)
         assert replica.members.version == BASE_VERSION
@@ -41,29 +40,26 @@ def test_newer_rules_begin_with_the_finish_and_stop_an_older_replica(monkeypatch
     assert older.image() == before
 
 
-def test_the_first_command_ends_the_old_rules_of_a_restored_registry() -> None:
-    machine = RegistryStateMachine()
-    message = Propose(OperationId("x-P1"), Term(1), SetWeight(Role("r"), 1))
-
-    machine.apply(1, encode_proposal(proposal_of(message, BASE_VERSION)))
-
-    assert machine.state.version == BASE_VERSION
-
-
-def foreign(machine: RegistryStateMachine, number: int, version: int) -> str:
-    """Why a client may not weigh a role, in a command of that version; empty when it may."""
-    operation, command = OperationId(f"x-P{number}"), SetWeight(Role("r"), number)
-    result = machine.apply(1, encode_proposal(Proposal(operation, Term(1), command, version=version, principal=ALICE)))
-    assert result is not None
-    return getattr(result.outcome, "reason", "")
+def apply_with(machine: RegistryStateMachine, number: int, version: int) -> None:
+    message = Propose(OperationId(f"x-P{number}"), Term(1), SetWeight(Role("r"), number))
+    machine.apply(1, encode_proposal(proposal_of(message, version)))
 
 
 def test_the_rules_never_go_back_and_are_part_of_a_snapshot() -> None:
-    machine, again = RegistryStateMachine(), RegistryStateMachine()
-    for entry in founded(1).applied["a"]:
-        machine.apply(entry[1], entry[2])
+    machine = founded(1).up["a"].machine
+    apply_with(machine, 1, NEXT_VERSION)
+    apply_with(machine, 2, BASE_VERSION)
 
-    assert [foreign(machine, n, version) for n, version in enumerate((1, 2, 1), 1)] == ["", *["unauthorized"] * 2]
+    again = RegistryStateMachine()
     again.restore(machine.image())
-    assert again.state.version == 2
-    assert foreign(again, 4, 1) == "unauthorized"
+    assert again.state.version == NEXT_VERSION
+
+
+@pytest.mark.parametrize("version", range(1, BASE_VERSION))
+def test_a_command_of_older_rules_is_refused_and_not_applied_by_others(version: int) -> None:
+    machine = founded(1).up["a"].machine
+    before = machine.image()
+
+    with pytest.raises(StorageError, match="export a backup"):
+        apply_with(machine, 1, version)
+    assert machine.image() == before

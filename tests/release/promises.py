@@ -91,7 +91,7 @@ from tests.damage.specimens import SPECIMENS
 from tests.release.answers import sample_answers
 
 FROZEN = Path(__file__).with_name(".frozen")
-"""The samples of 0.5.0, and a folder for each later release. Hidden, or else it would travel with every actor and
+"""A folder of samples for each release. Hidden, or else it would travel with every actor and
 function that a test sends to a cluster."""
 RETIRED: list[str] = []
 """What this release still accepts but no longer needs, as `OWNER` or `OWNER MEMBER`. The list is frozen with the

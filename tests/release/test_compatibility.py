@@ -19,7 +19,7 @@ from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import Node, OperationId, Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.registry import WeightRecord
-from mesos_actor.protocol.releases import ADDITIONS, FIRST_ROLLING, THIS
+from mesos_actor.protocol.releases import ADDITIONS, THIS
 from mesos_actor.raft.backup import decode_backup
 from mesos_actor.transport.codec import Batch, Envelope, read_frame
 from tests.damage.specimens import SPECIMENS, Specimen
@@ -30,9 +30,7 @@ from tests.release.promises import FROZEN, INTERFACES, STORED, broken, encoded, 
 OWN = FROZEN / str(THIS)
 """Exists from the day on which this release is frozen."""
 PREVIOUS = FROZEN / str(THIS.previous)
-ROLLING = sorted(path for path in FROZEN.iterdir() if path.is_dir())
-SAMPLES = [FROZEN, *ROLLING]
-SINCE_0_5 = ("records", "keys", "tasks")
+SAMPLES = sorted(path for path in FROZEN.iterdir() if path.is_dir())
 
 FRAME = bytes.fromhex(
     "9601b37463703a2f2f31302e302e302e393a353035300703a0dd0000000194a66d6173746572a6636c69656e74a5636175736584a174ad53"
@@ -44,11 +42,10 @@ FRAME = bytes.fromhex(
 @pytest.mark.parametrize("name", INTERFACES)
 def test_nothing_is_removed_or_changed_and_what_is_new_is_optional(name: str) -> None:
     now = interface(INTERFACES[name]())
-    may_retire = THIS > FIRST_ROLLING and name != "keys"
-    retired = json.loads((PREVIOUS / "retired.json").read_text()) if may_retire else []
+    retired = json.loads((PREVIOUS / "retired.json").read_text()) if name != "keys" else []
 
-    assert ROLLING
-    for samples in SAMPLES if name in SINCE_0_5 else ROLLING:
+    assert SAMPLES
+    for samples in SAMPLES:
         frozen = thaw(samples, name)
         assert len(frozen) > (50 if name == "library" else 200)
         assert broken(frozen, now, retired) == [], f"against {samples}; see 'Changing a format' in CONTRIBUTING.md"
@@ -56,10 +53,6 @@ def test_nothing_is_removed_or_changed_and_what_is_new_is_optional(name: str) ->
 
 @pytest.mark.slow
 def test_all_that_the_previous_release_cannot_read_is_held_back() -> None:
-    if THIS == FIRST_ROLLING:
-        assert not ADDITIONS and not GUARDED, "no earlier release works beside this one"
-        return
-
     values = set()
     for name in ("records", "wire"):
         values |= new_values(thaw(PREVIOUS, name), interface(INTERFACES[name]()), ADDITIONS)

@@ -83,19 +83,6 @@ def test_no_other_file_passes_for_the_output(tmp_path: Path, fate: str) -> None:
         read(direct)
 
 
-@pytest.mark.parametrize("length_bytes", [0, 5, 9_999])
-@pytest.mark.parametrize("words", ["mesos-actor: this output", "the output of job 7"])
-def test_the_sentence_of_an_older_launcher_is_a_note_too(tmp_path: Path, words: str, length_bytes: int) -> None:
-    (tmp_path / "log").write_text("42")
-    for stream in ("stdout", "stderr"):
-        (tmp_path / stream).write_text(f"{words} is in {tmp_path}/log\n")
-    output, errors = (ask_agent(tmp_path, stream, length_bytes) for stream in ("stdout", "stderr"))
-
-    assert output.direct and read(output.direct) == b"42"
-    assert output.data == errors.data == b""
-    assert errors.direct is None
-
-
 @pytest.mark.parametrize("note", [b"", b"1 2 3 4 relative", b"1 2 3 4 /a\0b", b"1 2 3 " + b"9" * 30 + b" /a"])
 def test_a_malformed_note_is_none(tmp_path: Path, note: bytes) -> None:
     (tmp_path / "stdout").write_text("42")

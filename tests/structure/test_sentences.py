@@ -15,7 +15,7 @@ SENTENCE = re.compile(r"(.*\.)?(message|error|refusal|why)|problem|.*\.text|.*\[
 
 FOREIGN = "another program or a library has written the text, and gives no code"
 WORDING = "it only rewords the text"
-STORED = "records or launchers of 0.5.0 have only the text, which therefore must not change"
+STORED = "stored records or running launchers have only the text, which therefore must not change"
 CODE = "the value is a code, and no sentence"
 EXCEPTIONS = {
     "actors/agent.py": (1, WORDING),

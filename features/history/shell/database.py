@@ -27,10 +27,7 @@ WRITING = f"PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA journal
 
 
 def check_upgraded(directory: Path) -> None:
-    """Raise ConfigError if the history in `directory` shows that its master has skipped the previous release.
-
-    The registry cannot show that: 0.5.0 went on with the version of the rules that it found.
-    """
+    """Raise ConfigError if the history in `directory` has the tables of a release that is not supported."""
     if not os.access(directory / FILE, os.W_OK):
         return
 
@@ -41,8 +38,8 @@ def check_upgraded(directory: Path) -> None:
         return  # a damaged history must not stop a master; its port reports the damage
     if columns and "record" not in columns:
         raise ConfigError(
-            f"work_dir: {directory} was last used by mesos-actor 0.4.0 or older, and an upgrade cannot skip a release; "
-            "start this master with 0.5.0 first"
+            f"work_dir: {directory} was last used by a release before 0.6, which is not supported; export a backup "
+            "with that release, and restore it in a new work directory"
         )
 
 

@@ -82,7 +82,7 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
     losses: int = 0
     """Consecutive losses."""
     agent_losses: int = 0
-    """Only keeps its place in the records of 0.4.0, which counted lost hosts without telling them apart."""
+    """Unused. It keeps its place, because records are stored as arrays."""
     awaits_retry: bool = False
     """Whether the end of this attempt has been counted. A restarted scheduler must not count the end again."""
     restarts: int = 0

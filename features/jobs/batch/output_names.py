@@ -115,14 +115,13 @@ def output_files(
     stderr: str,
     marker: str,
     values: Mapping[str, str],
-    failures: int = 0,
     *,
     is_repeated: bool = False,
     is_rerun: bool = False,
     for_array: bool = False,
 ) -> tuple[OutputFile, ...]:
     """Return the files of one task for a group's two patterns. `values` are as for `file_name`. `is_repeated`: an
-    earlier attempt may have written the files. `failures` names the `series`. With `for_array`, the task is a
+    earlier attempt may have written the files. With `for_array`, the task is a
     first attempt without an item, and the template of an array."""
     streams: dict[str, list[Literal["stdout", "stderr"]]] = {stdout: ["stdout"]}
     streams.setdefault(stderr, []).append("stderr")
@@ -131,13 +130,16 @@ def output_files(
     for pattern, joined in streams.items():
         if pattern not in ("", DISCARD):
             receipt = f"{values['task']}.{joined[0]}"
-            series = f"{values['group']}.{values['index']}.{joined[0]}-{failures}"
             directory, name = locate(pattern, values)
             earlier = earlier_name(name, receipt) if is_repeated else ""
             if is_rerun:  # its tasks have the same ids as those of the job's other attempts
                 earlier = earlier_name(name, f"{id_number(values['framework'])}.{receipt}")
             patterns = _array_patterns(pattern, values, joined[0]) if for_array else None
-            files.append(OutputFile(tuple(joined), directory, name, marker, receipt, series, patterns, earlier))
+            files.append(
+                OutputFile(
+                    tuple(joined), directory, name, marker, receipt, array_patterns=patterns, earlier_name=earlier
+                )
+            )
     return tuple(files)
 
 
@@ -152,4 +154,4 @@ def _array_patterns(pattern: str, values: Mapping[str, str], stream: str) -> tup
 
     name = _normalize(_PART.sub(value, split_pattern(pattern)[1]))
     receipt = f"{escaped['task']}.{stream}"
-    return name, receipt, f"{receipt}-0"
+    return name, receipt, ""

@@ -448,7 +448,6 @@ class BatchState(BatchOrder):
                 spec.stderr,
                 self.spec.output_marker,
                 values,
-                record.failures,
                 is_repeated=record.restarts > 0,
                 is_rerun=self.is_rerun,
             )

@@ -16,7 +16,6 @@ from ....protocol.errors import InvalidInput
 from ....protocol.messages.jobs import StoredJob
 from ....protocol.messages.records import USER_KEY
 from ..batch.records import LEFTOVERS
-from ..specs.former_defaults import NEW_DEFAULTS
 from .log import JobLog, chunks_of
 from .submission import Submission
 
@@ -58,8 +57,7 @@ def condense_log(job: StoredJob) -> CondensedLog:
 
         applied = _last_applied_spec(log.state)
         if applied is not None:
-            has_new_defaults = USER_KEY + NEW_DEFAULTS in log.state
-            submitted = msgspec.json.encode(Submission(job.kind, applied, has_new_defaults=has_new_defaults))
+            submitted = msgspec.json.encode(Submission(job.kind, applied, has_new_defaults=True))
         return CondensedLog(_without_contents(submitted))
     except (InvalidInput, ValueError, msgspec.DecodeError, RecursionError):
         return CondensedLog()

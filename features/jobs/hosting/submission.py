@@ -33,7 +33,7 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
     scheduler: str = ""
     """The name of another feature's scheduler, in place of the built-in one for `kind`."""
     has_new_defaults: bool = False
-    """Set by `message`. A stored submission without it is of 0.4.0, and `read_state` writes its defaults out."""
+    """Set by `message`, because 0.6 would give a submission without it other defaults."""
     release: str = ""
     """Set by `message`, if `spec` has a key that is new in that release."""
 
@@ -84,8 +84,4 @@ def read_state(state: Mapping[str, bytes]) -> tuple[Submission, dict[str, bytes]
             f"the job has a key that mesos-actor {releases.THIS} does not know; "
             f"install mesos-actor {releases.parse_release(submission.release)} for this client"
         )
-    if not submission.has_new_defaults and not submission.scheduler:
-        from ..specs.former_defaults import with_former_defaults  # `submit` loads this module, and reads no state
-
-        submission = msgspec.structs.replace(submission, spec=with_former_defaults(submission.spec))
     return submission, {key.removeprefix(USER_KEY): data for key, data in state.items() if key.startswith(USER_KEY)}

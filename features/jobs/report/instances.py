@@ -121,7 +121,7 @@ def _needless_groups(log: BatchLog) -> set[str]:
 
 
 def _state_of_instance(job: JobRow, record: InstanceRecord | None) -> InstanceState:
-    if state_of(job) == "finished":  # of such a batch, 0.4.0 has kept no records
+    if state_of(job) == "finished":  # the records of such a batch may have been dropped
         return "finished"
     if record is not None and record.state in _STATE_OF_RECORD:
         return _STATE_OF_RECORD[record.state]

@@ -128,7 +128,7 @@ class Copy(msgspec.Struct, array_like=True):
     """Whether a kill was requested."""
     ports: tuple[int, ...] = ()
     agent_losses: int = 0
-    """Only keeps its place in the records of 0.4.0, which counted lost hosts without telling them apart."""
+    """Unused. It keeps its place, because records are stored as arrays."""
     given_up: str = ""
     """Why the copy is not relaunched until the service is applied again."""
     is_stale: bool = False
@@ -158,7 +158,7 @@ class Copy(msgspec.Struct, array_like=True):
     """Its former tasks that are being killed. A kill may be lost with the leader, so the next scheduler repeats it."""
     growth: Growth | None = None
     failed_task: TaskId = TaskId("")
-    """The task of the last of its `failures`. The records of 0.5.0 do not have it."""
+    """The task of the last of its `failures`."""
     edited_task: TaskId = TaskId("")
     """A task that was sent new templates and has not confirmed them, so that its files may be those of any version."""
 

@@ -20,7 +20,6 @@ from ....protocol.messages.values import NamedPort, Offer
 from ....protocol.resources.bundle import Resources, port_resources
 from ..placement import port_numbers
 from ..specs.services import ServiceSpec
-from .copies import Copy
 from .state import ServiceState
 
 _KEY = "identity/"
@@ -43,24 +42,6 @@ class CopyIdentities:
         scaled_away = tuple(identity for identity in identities if identity.index not in state.members)
         is_new = state.former is None and not state.is_proven
         return Identities(members, scaled_away, is_complete=len(members) == len(state.members) or not is_new)
-
-    def adopt(self, copy: Copy, home: AgentId) -> None:
-        """Take the address of the copy's last task as its identity, if 0.5.0 has launched that task."""
-        state = self._state
-        spec = state.version_for(copy).spec
-        ports = copy.ports
-        if not copy.task_id and copy.successor is not None and copy.successor.task_id:
-            spec = state.spec
-            ports = copy.successor.ports
-        elif not copy.task_id and copy.room is not None and copy.index not in self._identities:
-            ports = copy.room.ports
-        elif not copy.task_id:
-            return
-
-        known = self._identities.get(copy.index)
-        is_known = known is not None and known.agent_id == home and known.port_numbers().issuperset(ports)
-        if not is_known and len(ports) == len(spec.port_list()):
-            self._store(self._with_ports(Identity(copy.index, home, is_settled=True), spec, ports))
 
     def choose_ports(self, index: int, spec: ServiceSpec, agent_id: AgentId, free: Resources) -> tuple[int, ...]:
         """Return the values of PORT0, PORT1, ... for the copy's next task. Raises InvalidInput if `free` lacks some."""

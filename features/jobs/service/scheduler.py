@@ -158,8 +158,6 @@ class Service(BuiltInFramework):
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.autoscaler.awaited = ""
-        for index, home in self.volumes.homes.items():
-            self.volumes.identities.adopt(self.state.copies[index], home)
         launched = self.state.doubt_all() | self.probe_task.launched()
         if launched:
             self.reconcile(launched)

@@ -180,7 +180,7 @@ async def _add_line(client: Client, origin: Origin, task: TaskRow, sample: Sampl
 
 
 def _add_local_line(task: TaskRow, sample: Sample, rights: ReadRights, obstacle: str) -> Sample:
-    """An error file outlasts the sandbox with its note, and 0.5.0 has left no note for that of a Slurm job."""
+    """An error file outlasts the sandbox, and so the note there that names the file."""
     if rights.has_local_files and sample.error_file:
         with contextlib.suppress(OutputElsewhere, ValueError):
             tail = read_direct(task, DirectOutput(sample.error_file), -TAIL_BYTES, TAIL_BYTES)

@@ -40,7 +40,7 @@ async def find_result_tasks(client: Client, target: JobTarget) -> ResultTasks:
     try:
         logs = await read_batch_logs(client, attempts)
     except InvalidInput as error:
-        # 0.4.0 has kept no definition of a large batch that had finished. All instances of such a batch have run.
+        # The definition of a large batch that has finished may have been dropped. All its instances have run.
         has_all_run = state_of(attempts[-1]) == "finished" and AGAIN_LABEL not in attempts[0]["labels"]
         is_whole = has_all_run and isinstance(error, NotFound)
         gap = "" if is_whole else f"the job may have had more instances than these: {error}"

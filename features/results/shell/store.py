@@ -11,12 +11,10 @@ from __future__ import annotations
 import sqlite3
 from collections import Counter
 from collections.abc import Sequence
-from functools import partial
 
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from ....protocol.direct_output import without_former_note
 from ....protocol.flow import PIECE_BYTES
 from ....protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
 from ....protocol.messages.containers import (
@@ -153,17 +151,11 @@ class ResultStore:
             answer = self._list(sandbox, path, request.after or "0")
         else:
             answer = self._read(sandbox, path, request)
-            if answer is not None and path in STREAMS and not answer.direct:
-                answer = without_former_note(answer, path, partial(self._read_start, sandbox))
             if answer is not None:
                 answer = with_others(request, answer, lambda other: self._read(sandbox, normalize(other.path), other))
         if answer is None:
             return None
         return replace(answer, operation_id=request.operation_id), msgpack.decode(owner, type=FrameworkInfo)
-
-    def _read_start(self, sandbox: int, path: str) -> bytes:
-        piece = self._piece_before(sandbox, path, 0)
-        return piece.data if piece else b""
 
     def _list(self, sandbox: int, path: str, after: str) -> FileList | None:
         query = f"SELECT answer {_PIECES} AND position = CAST(? AS INTEGER)"

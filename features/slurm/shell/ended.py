@@ -10,7 +10,7 @@ from typing import Any
 from ....protocol.errors import NotFound
 from ....runtime.client import Client
 from ...jobs.shell.lookup import describe_horizon, explain_forgotten, id_lists, read_forgotten
-from ..listing import ENDED_QUERY, UNDESCRIBED, JobId, SlurmJobRow, jobs_of
+from ..listing import ENDED_QUERY, JobId, SlurmJobRow, jobs_of
 
 
 async def add_ended_jobs(
@@ -31,13 +31,6 @@ async def add_ended_jobs(
         forgotten = await read_forgotten(client)
         if forgotten["until_us"] > since_us:
             print(f"warning: {describe_horizon(forgotten)}", file=sys.stderr)
-
-    if undescribed := [row[UNDESCRIBED] for row in rows if UNDESCRIBED in row]:
-        print(
-            f"warning: batches up to job {max(undescribed)} are left out, because mesos-actor 0.4.0 has not kept their "
-            "requests; see: mesos-actor history jobs",
-            file=sys.stderr,
-        )
 
     by_number = {job.number: job for job in (*jobs, *jobs_of(rows))}
     return [by_number[number] for number in sorted(by_number)]

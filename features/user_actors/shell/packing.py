@@ -59,17 +59,17 @@ class _Pickler(CallPickler):
 def pack(kind: type[Actor], archive: bytes, cwd: bytes) -> bytes:
     """Return an encoded `Code`, for workers that have the modules in the zip file `archive`. Raises InvalidInput."""
     files = zipfile.ZipFile(io.BytesIO(archive)).namelist() if archive else []
-    return _code(kind, files, b"", cwd)
+    return _code(kind, files, cwd)
 
 
 def pack_child(kind: type[Actor], parent: bytes, modules: Path | None) -> bytes:
     """Like `pack`, in the worker of the `parent`'s code, which has the directory `modules`."""
     code = msgspec.msgpack.decode(parent, type=Code)
     files = [str(path.relative_to(modules)) for path in modules.rglob("*.py")] if modules else []
-    return _code(kind, files, code.archive, code.cwd)
+    return _code(kind, files, code.cwd)
 
 
-def _code(kind: type[Actor], files: list[str], archive: bytes, cwd: bytes) -> bytes:
+def _code(kind: type[Actor], files: list[str], cwd: bytes) -> bytes:
     module = sys.modules.get(kind.__module__)
     file = io.BytesIO()
     with _REGISTRY_LOCK, contextlib.ExitStack() as registered:
@@ -88,7 +88,7 @@ def _code(kind: type[Actor], files: list[str], archive: bytes, cwd: bytes) -> by
         except (pickle.PicklingError, TypeError) as error:
             fix = "pass references as arguments, and create locks, files and connections in the actor"
             raise InvalidInput(f"{kind.__name__}: uses a global that cannot be sent ({error}); {fix}") from None
-    code = msgspec.msgpack.encode(Code((sys.version_info[0], sys.version_info[1]), archive, file.getvalue(), cwd))
+    code = msgspec.msgpack.encode(Code((sys.version_info[0], sys.version_info[1]), b"", file.getvalue(), cwd))
     if len(code) > MAX_RECORD_BYTES:
         raise InvalidInput(
             f"{kind.__name__}: has {len(code)} bytes with its globals, and at most "

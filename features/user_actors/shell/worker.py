@@ -23,7 +23,6 @@ from ....protocol.ids import Address
 from ....runtime.session import run_executor
 from ....transport.lane import SharedLaneListener
 from ....transport.routing.routes import Routes
-from ...calls.environment import MODULES_FILE
 from ...calls.shell.bootstrap import add_user_folders, missing_module_hint, problems
 from ...calls.shell.output import NO_CWD, OutputTail, print_by_line
 from ...calls.shell.store import HostStore
@@ -44,8 +43,6 @@ def load(data: bytes, sandbox: Path) -> type[Actor]:
     if code.python != sys.version_info[:2]:
         theirs, ours = (".".join(map(str, version)) for version in (code.python, sys.version_info[:2]))
         raise ConfigError(f"the actor was spawned by Python {theirs}, and this agent runs {ours}; spawn it with {ours}")
-    if code.archive and unpack_modules(sandbox) is None:
-        (sandbox / MODULES_FILE).write_bytes(code.archive)
     directory = unpack_modules(sandbox)
     if directory is not None and str(directory) not in sys.path:
         sys.path.insert(0, str(directory))

@@ -71,7 +71,7 @@ class OutputFile(Value, frozen=True):
     receipt: Text
     """The name of a file that is created in the marker if the output is redirected. It identifies the output's file."""
     series: Text = ""
-    """For a launcher of 0.5.0, which cannot set a file aside: attempts with one series continue the same file."""
+    """Unused. It keeps its place, because 0.6 has stored it."""
     array_patterns: tuple[Text, Text, Text] | None = None
     """`name`, `receipt` and `series` for the copies in an array, with `%a` or `%4a` for the index and `%%` for `%`."""
     earlier_name: Text = ""
@@ -79,7 +79,7 @@ class OutputFile(Value, frozen=True):
 
 
 class DirectOutput(Value, frozen=True):
-    """The file outside its sandbox to which a task's stream goes. Of a launcher of 0.5.0, only the path is known."""
+    """The file outside its sandbox to which a task's stream goes. A reader may know only the path."""
 
     path: Text
     """The absolute path, as the task sees it."""

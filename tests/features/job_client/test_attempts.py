@@ -268,7 +268,6 @@ def test_the_log_of_a_failed_attempt_is_not_the_result_of_a_rerun_that_saves_non
 
 
 def test_the_path_of_a_sent_file_makes_no_new_version_of_a_service(folder: Path) -> None:
-    """0.5.0 has stored no such paths, so the same file would replace all copies after an upgrade."""
     sim = team_cluster()
     (folder / "src/train.sh").write_bytes((folder / "train.sh").read_bytes())
     for path in ("train.sh", "src/train.sh"):

@@ -40,7 +40,7 @@ class Cluster:
         self.copied: list[str] = []
         self.timeout_s = 1.0
         self.answers, self.lost_bytes = True, 0
-        self.plan: dict[str, Any] = {"retrying": ["t"]}  # a key that the labels of 0.5.0 have
+        self.plan: dict[str, Any] = {}
         self.labels: dict[str, str] = {}
         self.earlier: list[Any] = []
         self.earlier_tasks: list[JsonObject] = []

@@ -85,12 +85,6 @@ def submission(sim: SimCluster, kind: JobKind, spec: Any, padding: dict[str, byt
     return replace(message, chunks=chunks_of({SUBMISSION: msgspec.json.encode(job), **(padding or {})}))
 
 
-def submit_as_0_4(sim: SimCluster, kind: JobKind, spec: Any, records: dict[str, bytes] | None = None) -> FrameworkId:
-    """Create a job with the log that 0.4.0 wrote."""
-    stored = json.dumps({"kind": kind, "spec": spec}).encode()
-    return submit(sim, kind, spec, padding={SUBMISSION: stored, **(records or {})})
-
-
 def submit(sim: SimCluster, kind: JobKind, spec: Any, principal: str = "ann", **more: Any) -> FrameworkId:
     return FrameworkId(data_of(ask(sim, submission(sim, kind, spec, **more), principal)))
 

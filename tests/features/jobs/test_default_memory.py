@@ -10,7 +10,7 @@ from mesos_actor.features.jobs.default_memory import MAX_IN_FLIGHT
 from mesos_actor.features.jobs.hosting.condensed import condense_log
 from mesos_actor.features.jobs.hosting.submission import SUBMISSION, read_state
 from mesos_actor.testing import SimCluster, cluster
-from tests.features.jobs.job_cluster import instruct, submit, submit_as_0_4
+from tests.features.jobs.job_cluster import instruct, submit
 
 HOST = "cpus:4;mem:8000"
 SIDECAR = {"name": "s", "command": ["sleep", "100"], "cpus": 1, "mem": 500}
@@ -38,10 +38,9 @@ def test_the_memory_of_a_run(group: dict[str, Any], mem_mib: int) -> None:
     assert sizes_mib(sim) == [mem_mib]
 
 
-@pytest.mark.parametrize(("create", "expected"), [(submit, [2_000, 500]), (submit_as_0_4, [128, 128])])
-def test_each_run_gets_the_share_of_its_own_day_unless_0_4_took_the_job(create: Any, expected: list[int]) -> None:
+def test_each_run_gets_the_share_of_its_own_day() -> None:
     sim = cluster(0)
-    job = create(sim, "cron", cron({}))
+    job = submit(sim, "cron", cron({}))
 
     for resources in (HOST, "cpus:4;mem:2000"):
         sim.add_agent(resources)
@@ -49,7 +48,7 @@ def test_each_run_gets_the_share_of_its_own_day_unless_0_4_took_the_job(create: 
         instruct(sim, job, "trigger")
         sim.run(30)
 
-    assert sizes_mib(sim) == expected
+    assert sizes_mib(sim) == [2_000, 500]
 
 
 def test_a_new_leader_counts_the_hosts_that_are_not_back_yet() -> None:
@@ -79,7 +78,7 @@ def test_more_sizes_than_are_asked_about_at_once() -> None:
     assert sorted(sizes_mib(sim)) == [200 * count for count in cpus]
 
 
-def test_the_history_does_not_take_a_changed_cron_job_for_one_of_0_4() -> None:
+def test_the_history_keeps_the_defaults_of_a_changed_cron_job() -> None:
     sim = cluster(0)
     job = submit(sim, "cron", cron({}))
     changed = cron({"cpus": 2})

@@ -232,7 +232,6 @@ def test_saved_sandboxes_are_not_forgotten_without_a_warning(monkeypatch: pytest
 
 
 def test_whole_output_stays_whole_if_its_agent_has_forgotten_saving_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As after a drain under 0.4.0."""
     sim = cluster(1)
     first, _ = leave_results(sim, stdout="/out/%a.log")
     drain(sim)

@@ -11,7 +11,7 @@ import pytest
 from mesos_actor.features.results.shell.store import FULL, TEAM_FULL, ResultStore
 from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import FileData, ReadFile, ResultPiece
-from mesos_actor.protocol.messages.values import DirectOutput, FrameworkInfo
+from mesos_actor.protocol.messages.values import FrameworkInfo
 
 JOB = FrameworkId("job")
 AGENT = AgentId("agent")
@@ -59,14 +59,3 @@ def test_neither_a_missing_piece_nor_another_agents_is_an_answer(db: sqlite3.Con
 
     assert has(store, "half", 9_999) and not has(store, "half", 10_000)
     assert not has(store, "half", agent_id=AgentId("other"))
-
-
-def test_a_saved_sentence_of_an_older_launcher_is_no_output(db: sqlite3.Connection) -> None:
-    store = ResultStore(db)
-    name = ContainerId("c")
-    sentence = b"mesos-actor: this output is in /out/log\n"
-    saved = FileData(OperationId(""), 0, len(sentence), sentence)
-    store.save(AGENT, [ResultPiece(JOB, name, "stdout", 0, saved, FrameworkInfo(""), has_declared=True)], 0, 44_000)
-
-    found = store.find(ReadFile(name, JOB, "stdout", -5, 5, agent_id=AGENT))
-    assert found and found[0] == FileData(OperationId(""), 0, 0, direct=DirectOutput("/out/log"))

@@ -347,15 +347,10 @@ def test_holes_are_read_as_zeros_and_take_no_space_after_a_rotation(tmp_path: Pa
     assert sum(path.stat().st_blocks for path in tmp_path.iterdir()) * 512 < 1 << 20
 
 
-@pytest.mark.parametrize("lacks", ["field", "file"], ids=["rotated by 0.4.0", "head removed"])
-def test_a_stream_without_a_head_begins_with_its_gap(stream: Stream, lacks: str) -> None:
+def test_a_stream_without_a_head_begins_with_its_gap(stream: Stream) -> None:
     stream.write(9 * FILE_BYTES)
     stream.files.rotate(FILE_BYTES, 2)
     (stream.path / ".stdout.head").unlink()
-    if lacks == "field":
-        layout = json.loads((stream.path / ".stdout.layout").read_text())
-        del layout["head_bytes"]
-        (stream.path / ".stdout.layout").write_text(json.dumps(layout))
     stream.write(2 * FILE_BYTES)
     stream.files.rotate(FILE_BYTES, 2)
 

@@ -29,10 +29,10 @@ from mesos_actor.runtime.local_processes import ClusterProcesses, free_ports
 from mesos_actor.simulation.judge.record import NEVER, Record, Trouble, TroubleKind
 from tests.cluster.real_cluster import until
 from tests.release.building import ROOT
+from tests.release.rolling.host import PATIENCE_S, SMALL, Host
+from tests.release.rolling.image import CachedImage
 from tests.release.rolling.next_release import NEXT, install_releases
 from tests.release.rolling.work import Work, pack_python
-from tests.release.upgrade.host import PATIENCE_S, SMALL, Host
-from tests.release.upgrade.image import CachedImage
 from tests.rig.premises import HOST_CPUS, describe_machine
 
 CANNOT_RUN_HERE = 3

@@ -22,8 +22,8 @@ from mesos_actor.simulation.judge.record import JobOrder, JobTrace, Record, Vers
 from tests.cluster.real_cluster import LIMIT_S, until
 from tests.isolation.images.image_files import archive, member
 from tests.release.building import ROOT
-from tests.release.upgrade.host import PATIENCE_S, SMALL, Host
-from tests.release.upgrade.image import find_libraries
+from tests.release.rolling.host import PATIENCE_S, SMALL, Host
+from tests.release.rolling.image import find_libraries
 from tests.rig.checks import check_promises
 from tests.rig.ledger import HistoryRow, add_history, add_launches, read_ledger
 from tests.rig.nodes import PROGRAMS

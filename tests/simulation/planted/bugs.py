@@ -181,8 +181,8 @@ BLIND = (
         "registry",
         "A host that came back stays stored as unreachable; if it is slow to rejoin after a failover, its tasks rerun.",
         "raft.registry_state",
-        old='if record.state == "admitted" and record.info == command.info and record.key_id == key:',
-        new="if record.info == command.info and record.key_id == key:",
+        old='if record.state == "admitted" and record.info == command.info and record.key_id == command.key_id:',
+        new="if record.info == command.info and record.key_id == command.key_id:",
     ),
     Bug(
         "removed-pool-forgets-hosts",
@@ -688,7 +688,7 @@ OF_LASTING_FAULTS = (
         "registry",
         "A host that was away for long is shut out, and loses its tasks.",
         "raft.registry_state",
-        old=" and (agent.info.ephemeral or state.version < 9)",
+        old=" and agent.info.ephemeral",
         new="",
     ),
     Bug(

@@ -181,7 +181,7 @@ def _plan(
         umask=passed.umask & 0o777,
         streams=[input_path, output_path, error_path],
         appends=job.request.variables.get("SLURM_OPEN_MODE") == "append",
-        notice=f"the output of job {job.job_id} is in {posixpath.normpath(output_path)}\n",
+        notice="",
         folders=[folder, f"{folder}/bin"],
         scripts=scripts,
         links={f"{folder}/bin/{name}": wrapper for name in COMMANDS},

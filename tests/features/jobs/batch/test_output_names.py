@@ -58,8 +58,8 @@ def test_tasks_share_no_file_except_dev_null() -> None:
 
 def test_the_files_of_a_task_are_below_the_fixed_part_of_their_patterns() -> None:
     assert output_files("/a/5%%/%x/%a", "/err", "m", VALUES) == (
-        OutputFile(("stdout",), "/a/5%", "map/3", "m", "map.3.1.stdout", "map.3.stdout-0"),
-        OutputFile(("stderr",), "/", "err", "m", "map.3.1.stderr", "map.3.stderr-0"),
+        OutputFile(("stdout",), "/a/5%", "map/3", "m", "map.3.1.stdout"),
+        OutputFile(("stderr",), "/", "err", "m", "map.3.1.stderr"),
     )
     assert [file.streams for file in output_files("/a/%a", "/a/%a", "m", VALUES)] == [("stdout", "stderr")]
     assert output_files("/dev/null", "", "m", VALUES) == ()

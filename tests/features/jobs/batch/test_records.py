@@ -46,13 +46,6 @@ def test_the_stored_form_of_a_range_stays_readable() -> None:
     assert [one for one in ROW if records.get(one) == DONE] == ROW[1:6]
 
 
-def test_a_chained_attempt_in_the_log_of_0_3_0_is_not_launched_again() -> None:
-    chained = msgspec.structs.replace(LAUNCHED, is_chained=True)
-    as_written = msgspec.msgpack.encode(msgspec.structs.replace(chained, awaits_retry=True))
-
-    assert Records(SPEC.row(), {"instance/a/1": as_written}).get(("a", 1)) == chained
-
-
 def test_a_log_with_one_record_for_each_instance_is_continued() -> None:
     kept = {f"instance/t/{at}": msgspec.msgpack.encode(one) for at, one in {0: DONE, 2: DONE, 3: LAUNCHED}.items()}
     kept["instance/t/4"] = msgspec.msgpack.encode(LAUNCHED)

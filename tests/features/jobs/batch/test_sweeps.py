@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
 from typing import Any
 
 import pytest
 
 from mesos_actor.features.jobs.batch.state import BatchState
-from mesos_actor.protocol.messages.records import USER_KEY
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import cluster
 from tests.features.jobs.batch.batch_states import ids, offer, state, status, store
-from tests.features.jobs.job_cluster import instruct, outcome, submit, submit_as_0_4
+from tests.features.jobs.job_cluster import outcome, submit
 
 SWEEP = {"name": "t", "instances": 30}
 STOPPED = "t was stopped because its first 10 all failed (to go on, set --max-failures)"
@@ -102,26 +100,8 @@ def test_few_tasks_of_a_large_broken_sweep_run() -> None:
     assert len(sim.ledger()) < 50
 
 
-@pytest.mark.parametrize(("create", "runs"), [(submit, 3), (submit_as_0_4, 1)])
-def test_a_batch_keeps_the_rule_of_the_release_that_took_it(create: Any, runs: int) -> None:
+def test_a_failure_does_not_stop_a_batch_by_default() -> None:
     sim = cluster(agents=1)
 
-    assert outcome(sim, create(sim, "batch", {"name": "b", "task": [FIRST_FAILS]})).startswith("failed")
-    assert len(sim.ledger()) == runs
-
-
-@pytest.mark.parametrize("was_changed", [False, True])
-def test_a_cron_job_of_0_4_keeps_its_rule_until_it_is_applied_again(was_changed: bool) -> None:
-    file = {"name": "c", "schedule": "@yearly", "task": [FIRST_FAILS]}
-    sim = cluster(agents=1)
-    job = submit_as_0_4(sim, "cron", file, {f"{USER_KEY}spec": json.dumps(file).encode()} if was_changed else {})
-    instruct(sim, job, "trigger")
-    sim.run(30)
-    assert len(sim.ledger()) == 1
-
-    instruct(sim, job, "apply", spec=file)
-    sim.master.crash()
-    sim.master.start()
-    instruct(sim, job, "trigger")
-    sim.run(30)
-    assert len(sim.ledger()) == 1 + 3
+    assert outcome(sim, submit(sim, "batch", {"name": "b", "task": [FIRST_FAILS]})).startswith("failed")
+    assert len(sim.ledger()) == 3

@@ -6,10 +6,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.jobs.service.identities import CopyIdentities
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.operations import MoveVolume
-from mesos_actor.protocol.messages.scheduler import Identity
 from tests.features.jobs.job_cluster import ask, rows
 from tests.features.jobs.service.service_scene import VOLUME
 from tests.features.jobs.service.store_scene import StoreScene
@@ -52,22 +50,6 @@ def test_a_rollback_from_other_ports_brings_the_old_ones_back() -> None:
 
     assert scene.stopped() == ["db.0.1"]
     assert scene.members("db") == before
-
-
-def test_copies_of_the_previous_release_keep_their_ports(monkeypatch: pytest.MonkeyPatch) -> None:
-    def store_nothing(_self: CopyIdentities, _identity: Identity) -> None:
-        pass
-
-    with monkeypatch.context() as patch:
-        patch.setattr(CopyIdentities, "_store", store_nothing)
-        scene = StoreScene()
-    before = scene.members("db")
-
-    scene.restart_leader()
-    scene.change(env={"V": "2"})
-
-    assert len(scene.stopped()) == 3
-    assert scene.members("db") == scene.members() == before
 
 
 @pytest.mark.parametrize("has_new_leader", [False, True])

@@ -46,10 +46,7 @@ with mesos_actor.InProcessCluster() as cluster:
     good = cluster.spawn(Good)
     archive = OwnModules().archive()[0]
     code = msgspec.msgpack.decode(pack(Good, archive, b"/"))
-    if sys.argv[1] == "0.4.0":
-        code["archive"] = archive
-    else:
-        pathlib.Path("sandbox/.modules.zip").write_bytes(archive)
+    pathlib.Path("sandbox/.modules.zip").write_bytes(archive)
     pathlib.Path("code").write_bytes(msgspec.msgpack.encode(code))
     for kind in (UsesStruct, UsesRef):
         try:
@@ -72,13 +69,12 @@ def printed(directory: Path, *arguments: str) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("spawner", ["this release", "0.4.0"])
-def test_a_scripts_class_is_loaded_elsewhere_or_refused_with_the_fix(tmp_path: Path, spawner: str) -> None:
+def test_a_scripts_class_is_loaded_elsewhere_or_refused_with_the_fix(tmp_path: Path) -> None:
     (tmp_path / "beside.py").write_text("import msgspec\nclass Label(msgspec.Struct):\n    text: str\n")
     (tmp_path / "script.py").write_text(SCRIPT)
     (tmp_path / "sandbox").mkdir()
 
-    struct, reference = printed(tmp_path, "script.py", spawner)
+    struct, reference = printed(tmp_path, "script.py")
 
     assert "Local: a msgspec.Struct of __main__ cannot be sent; define it in a module" in struct
     assert "cannot be pickled); pass references as arguments" in reference

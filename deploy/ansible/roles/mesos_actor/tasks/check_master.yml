@@ -1,13 +1,3 @@
-- name: Read the installed version
-  ansible.builtin.command: dpkg-query --show mesos-actor
-  register: mesos_actor_installed
-  changed_when: false
-
-- name: Refuse to upgrade 0.5.0 host by host
-  ansible.builtin.fail:
-    msg: This master runs 0.5.0, which works with no other release; use upgrade-from-0.5.yml
-  when: mesos_actor_installed.stdout.split()[-1].startswith("0.5.")
-
 # Another master is asked, so that the playbook can also repair a master whose installation is broken.
 - name: Check that all other masters vote
   vars:

@@ -14,7 +14,7 @@ from pathlib import Path
 from tests.isolation.images.fake_registry import Registry
 from tests.isolation.images.image_files import archive, blobs_of, member, sha
 from tests.release.building import output_of
-from tests.release.upgrade.host import SMALL, Host
+from tests.release.rolling.host import SMALL, Host
 
 PROGRAMS = ("sh", "cat", "mkfifo", "sha256sum")
 WEIGHTS = random.Random(0).randbytes(2**20)

@@ -187,6 +187,8 @@ class JobPage(Value, frozen=True):
     next_index: int
     has_more: bool
     restore: Restore = Restore()
+    owner: str = ""
+    """The principal with whose rights the job runs now."""
 
 
 # -- between a scheduler process and its master ---------------------------------------------------------------------

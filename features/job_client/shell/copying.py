@@ -32,7 +32,17 @@ from ....runtime.agent_client import SandboxClient
 from ....runtime.fan_out import OUT_OF_TURN_BYTES, await_turn
 from ....runtime.progress import Activity, activity, tell
 from ....runtime.read_ahead import find_read_ahead
-from .partial_copies import Journal, PartialFile, check_replaceable, is_unfinished_copy, tree_name, write_whole
+from .partial_copies import (
+    PACK_IT,
+    Journal,
+    PartialFile,
+    check_name,
+    check_replaceable,
+    is_unfinished_copy,
+    name_error,
+    tree_name,
+    write_whole,
+)
 
 LOGS = (*STREAMS, STEP_LOG)
 """These files may have gaps, after a rotation or among saved results, so a listing does not tell their size."""
@@ -54,14 +64,18 @@ def read_pieces(sandbox: SandboxClient, path: str, offset_bytes: int, follow: bo
 
 
 async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exact: bool = False) -> Path:
-    """Copy a file or a directory tree, as `cp -r` does, or with `is_exact` as `cp -rT`. Links and special files within
-    a tree are skipped with a notice. Goes on where an interrupted copy has stopped. Returns the path of the copy.
-    Raises MesosActorError; for an unreadable part or a gap in a log, only after the rest is copied."""
+    """Copy a file or a directory tree, as `cp -r` does, or with `is_exact` as `cp -rT`. Return the path of the copy.
+
+    Within a tree, links, special files and what `name_error` refuses are skipped with a notice. Goes on where an
+    interrupted copy has stopped. Raises MesosActorError; for an unreadable part or a gap in a log, only after the rest
+    is copied.
+    """
     target = Path(destination)
     try:
         is_parent = destination.endswith("/") or (target.is_dir() and not is_unfinished_copy(target, source))
         if is_parent and not is_exact:
             target /= Path(source).name
+            check_name(target)
         if (whole := find_read_ahead(sandbox.container_id, source)) is not None:
             write_whole(target, whole)
         else:
@@ -247,12 +261,15 @@ class _Copy:
         """Create a folder, note its files, and return the targets of its folders by their paths."""
         target.mkdir(exist_ok=True)
         folders = {}
+        names = {entry.name.casefold() for entry in entries}
         for entry in entries:
             if entry.name in ("", ".", "..") or "/" in entry.name or "\0" in entry.name:
                 raise MesosActorError(f"the agent lists {entry.name!r}, which is not a file name")
             path = os.path.normpath(f"{source or '.'}/{entry.name}")
             local = target / entry.name
-            if stat.S_ISREG(entry.mode):
+            if problem := name_error(local, names):
+                tell(f"{path!r} is not copied, because {problem}; {PACK_IT}")
+            elif stat.S_ISREG(entry.mode):
                 self._add_file(path, local, entry)
             elif local.is_symlink():  # the task chooses the names, and must not write through a link of ours
                 raise MesosActorError(f"{str(local)!r} is a link; remove it, or copy to another directory")

@@ -34,6 +34,8 @@ class JobFile:
         self._parse: Callable[[str], Any] = json.loads if is_json else tomllib.loads
         try:
             self.written = self._parse(raw.decode())
+            if is_json and "\\u" in self._text:  # only JSON's escapes can stand for half a character
+                json.dumps(self.written, ensure_ascii=False).encode()
         except (RecursionError, ValueError) as error:
             raise InvalidInput(self._unreadable(error, path.suffix)) from None
         with self.located():
@@ -45,6 +47,10 @@ class JobFile:
         if isinstance(error, UnicodeDecodeError):
             number = error.object.count(b"\n", 0, error.start) + 1
             return f"{self.name}:{number}: cannot be read as TOML or JSON; save it as UTF-8 text"
+        if isinstance(error, UnicodeEncodeError):
+            escape = f"\\u{ord(error.object[error.start]):04x}"
+            number = self._text.count("\n", 0, self._text.lower().find(escape)) + 1
+            return f"{self.name}:{number}: {escape} is only half of a character; write the character itself"
         place = re.search(r"line (\d+),? column", str(error))
         number = int(place[1]) if place else self._text.rstrip().count("\n") + 1
         start = f"{self.name}:{number}:"

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
 from ....protocol.errors import InvalidInput
+from ....runtime.progress import tell
 from ...jobs.specs.fields import check_text
 from ...jobs.specs.jobs import BatchSpec, batch_spec
 from ...jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
@@ -251,7 +252,8 @@ def inline_keys(data: bytes) -> dict[str, str]:
 
 
 def pack_local_file(path: str, target: IO[bytes], max_bytes: int) -> None:
-    """Write a file's content to the empty `target`, or a directory's archive. Raises InvalidInput, TooLarge."""
+    """Write a file's content to the empty `target`, or a directory's archive. Tells the user what links have added to
+    that archive from outside the directory. Raises InvalidInput, TooLarge."""
     try:
         found = Path(path).stat()
         if stat.S_ISDIR(found.st_mode):
@@ -289,6 +291,8 @@ class _Archive(io.RawIOBase):
         self._max_bytes = max_bytes
         #: Top-level entry of the directory -> bytes packed from it, before compression.
         self._sizes: Counter[str] = Counter()
+        #: What lies outside the directory, and was packed in place of a link.
+        self._outside: list[str] = []
 
     def pack(self) -> None:
         import gzip
@@ -300,6 +304,8 @@ class _Archive(io.RawIOBase):
             tarfile.open(fileobj=packed, mode="w") as archive,
         ):
             archive.add(self._path, arcname=".", filter=self._entry)
+        if self._outside:
+            tell(f"uris: links lead out of {self._path!r}, so its copy also holds {', '.join(self._outside)}")
 
     def _entry(self, info: tarfile.TarInfo) -> tarfile.TarInfo:
         if info.issym():
@@ -326,6 +332,7 @@ class _Archive(io.RawIOBase):
         elif folder.is_relative_to(target):
             raise InvalidInput(f"uris: {self._path!r}: the link {info.name!r} leads to a directory that it is in")
         elif target.exists():
+            self._outside.append(repr(str(target)))
             found = target.stat()
             kinds = {stat.S_IFDIR: tarfile.DIRTYPE, stat.S_IFREG: tarfile.REGTYPE}
             info.type = kinds.get(stat.S_IFMT(found.st_mode), tarfile.CHRTYPE)

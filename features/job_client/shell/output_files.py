@@ -18,6 +18,7 @@ from __future__ import annotations
 import contextlib
 import filecmp
 import os
+import re
 import shutil
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
@@ -66,7 +67,7 @@ from ...jobs.summary import AGAIN_LABEL, instance_of, is_over
 from .copying import copy_files, copy_out
 from .deliveries import Deliveries
 from .kept_files import find_removals, report_fetched
-from .partial_copies import PREFIX, incomplete_origin, marked_incomplete, short_digest
+from .partial_copies import PREFIX, check_name, incomplete_origin, marked_incomplete, short_digest
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
@@ -76,6 +77,8 @@ if TYPE_CHECKING:
 BATCH_FILE = "batch"
 """The file in a marker that holds the batch's id and, in a second line, the items that are too many for a label. Tasks
 copy its mode, which is that of the submitter's new files."""
+_MARKER = re.compile(re.escape(PREFIX) + "[0-9a-z-]{1,64}")
+"""No fetched folder has such a name, so a task cannot deliver the marker that its job's label names."""
 MAX_LABEL_ITEMS_BYTES = 4_096
 FORGOTTEN = "its task has finished, but the cluster no longer has that task or its files, as after a restore"
 
@@ -159,7 +162,9 @@ async def fetch_declared(client: Client, parts: list[AttemptOutput]) -> bool:
     async def fetch_part(part: AttemptOutput) -> None:
         nonlocal is_whole
         try:
-            await _fetch_file(client, part, Path(part.directory, part.name), Path(part.directory), silent)
+            path = Path(part.directory, part.name)
+            _check_names(path, Path(part.directory))
+            await _fetch_file(client, part, path, Path(part.directory), silent)
         except MesosActorError as error:
             await await_turn()
             tell(f"{part.name} is missing: {error}")
@@ -203,7 +208,7 @@ def _make_plan(spec: BatchSpec) -> OutputPlan:
             fetched[group.name] = group.fetched_files()
         if PLACEHOLDER.search(str((group.stdout, group.stderr, group.fetched_files()))):
             items[group.name] = group.each
-    return OutputPlan(f".mesos-actor-{new_id()}", groups, fetched, items)
+    return OutputPlan(f"{PREFIX}{new_id()}", groups, fetched, items)
 
 
 def submit_batch(spec: BatchSpec, submission: Submission, send: Callable[[Submission], str]) -> str:
@@ -522,6 +527,7 @@ class _Fetcher:
                 self._undelivered.add(last.directory)
             return
 
+        _check_names(path, directory)
         _make_parent(path, directory)
         if path.is_file() and not path.is_symlink():
             await self._replace_file(path, parts)
@@ -565,9 +571,7 @@ class _Fetcher:
 
     async def _fetch_copy(self, path: Path, part: AttemptOutput, output_dir: Path) -> None:
         """The job's owner has chosen the names, so no file is replaced unless it is this job's own."""
-        if path.name.casefold().startswith(PREFIX):  # such a file could mark another folder as this job's own
-            raise MesosActorError(f"a name that begins with {PREFIX} is reserved; see: mesos-actor files cp")
-
+        _check_names(path, output_dir)
         if os.path.lexists(path) and _incomplete_origin(path) != part.origin:
             if not self._has_ended or await self._has_content(path, part, output_dir):
                 return
@@ -739,7 +743,7 @@ def _plan_of(batch: JobRow) -> OutputPlan:
         plan = msgspec.json.decode(batch["labels"][OUTPUT_LABEL], type=OutputPlan)
         patterns = plan.patterns() | {f"/{source}" for pairs in plan.fetched.values() for source, _ in pairs}
         are_valid = all(pattern.startswith("/") and not pattern_error(pattern, 1) for pattern in patterns)
-        if are_valid and "\0" not in plan.marker:
+        if are_valid and _MARKER.fullmatch(plan.marker):
             return plan
     raise InvalidInput(
         f"job {id_number(batch['framework_id'])}: its label {OUTPUT_LABEL} is malformed; see: mesos-actor logs"
@@ -847,6 +851,13 @@ def _receipts(marker: Path, framework_id: str) -> set[str] | None:
 
 def _ended_s(task: LocatedTask) -> float:
     return int(task["updated_us"]) / 1e6
+
+
+def _check_names(path: Path, within: Path) -> None:
+    """Raise MesosActorError if a name on the way from `within` to `path` is refused."""
+    for place in (path, *path.parents):
+        if place != within and place.is_relative_to(within):
+            check_name(place)
 
 
 def _make_parent(path: Path, within: Path) -> None:

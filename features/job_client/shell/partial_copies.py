@@ -14,7 +14,7 @@ import fcntl
 import hashlib
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
@@ -23,6 +23,8 @@ from ....protocol.messages.containers import FileData, ReadFile
 from ....runtime.read_ahead import WholeFile
 
 PREFIX = ".mesos-actor-"
+PACK_IT = "to get it all the same, let the task pack it with tar"
+_BESIDE_HEAD = ("refs", "commondir")
 _FLAGS = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
 
 
@@ -41,6 +43,31 @@ def _describe(path: Path) -> os.stat_result | None:
 def _is_own(about: os.stat_result | None) -> bool:
     """The names can be guessed, so in a folder such as /tmp another user may have made the file."""
     return about is not None and stat.S_ISREG(about.st_mode) and (about.st_uid, about.st_nlink) == (os.geteuid(), 1)
+
+
+def name_error(target: Path, siblings: Collection[str] = ()) -> str | None:
+    """Why a file or folder from the cluster must not become `target`, or None. Every name that a task or another user
+    has chosen passes here. `siblings` are the names, in lower case, that arrive in the same folder."""
+    # A Mac ignores the case of a name, and some invisible characters.
+    name = "".join(filter(str.isprintable, target.name)).casefold()
+    if name.startswith(PREFIX):  # such a file could mark a folder as this user's choice
+        return f"a name that begins with {PREFIX} is reserved"
+    if name == ".git" or _completes_repository(target.parent, name, siblings):
+        return "git would obey the settings of that repository, which can name programs"
+    return None
+
+
+def _completes_repository(folder: Path, name: str, siblings: Collection[str]) -> bool:
+    """Git takes any folder for a repository that has HEAD beside one of `_BESIDE_HEAD`."""
+    if name == "head":
+        return any(other in siblings or os.path.lexists(folder / other) for other in _BESIDE_HEAD)
+    return name in _BESIDE_HEAD and os.path.lexists(folder / "HEAD")
+
+
+def check_name(target: Path) -> None:
+    """Raise MesosActorError if `name_error` has an objection."""
+    if problem := name_error(target):
+        raise MesosActorError(f"{str(target)!r} is not written, because {problem}; {PACK_IT}")
 
 
 def check_replaceable(target: Path) -> None:

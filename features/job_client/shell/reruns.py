@@ -2,10 +2,14 @@
 
 The user gives a whole new definition, or only changes some settings of the job's newest one. In that short form, an
 instance has the settings of its own last run, so more memory for some instances changes nothing for the others.
+
+A rerun has the rights of whoever submits it, and names files on that user's machine. So the short form uses only the
+definitions that the same user has submitted.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -24,7 +28,7 @@ from ...jobs.batch.scheduler import with_changes
 from ...jobs.batch.state import BatchState
 from ...jobs.cron import SCHEDULED_TIME
 from ...jobs.shell.lookup import attempts_of, latest_run, without_skipped
-from ...jobs.specs.fields import CHANGEABLE_KEYS, index_texts, workdirs_in
+from ...jobs.specs.fields import CHANGEABLE_KEYS, archives_in, index_texts, workdirs_in
 from ...jobs.specs.jobs import BatchSpec, batch_spec
 from ...jobs.specs.placeholders import fill, values_of
 from ...jobs.specs.task_shape import CarriedFile
@@ -44,11 +48,13 @@ Table = dict[str, Any]
 INNER_TABLES = ("init", "sidecar")
 SETTINGS = frozenset(CHANGEABLE_KEYS) - {"workdir"}
 SEND_ANEW = "repeat the job's whole command or file, and add --again"
+_ISO_TIME = re.compile(r"[0-9]{4}-[0-9T:+Z-]{5,30}")
 
 
 class _Earlier(NamedTuple):
     """An attempt with its definition."""
 
+    job: JobRow
     attempt: Attempt
     data: Table
     tables: dict[str, Table]
@@ -96,12 +102,14 @@ def _draft(
         _check_same_instances(newest.attempt.state.spec, spec)
         draft = changes._replace(data=_with_chosen(changes.data, plan.chosen, newest.attempt.state.spec), spec=None)
     else:
-        spec = newest.attempt.state.spec
-        data = _next_definition(chain, plan.chosen, changes, changed_groups=named or newest.tables)
-        _check_supplied(cluster, job, data, plan.chosen, passed)
+        own = _own_attempts(cluster, chain)
+        source = own[-1].job
+        spec = own[-1].attempt.state.spec
+        data = _next_definition(own, plan.chosen, changes, changed_groups=named or newest.tables)
+        _check_supplied(cluster, source, data, plan.chosen, passed)
         _check_not_overridden(data, plan.chosen, changes.get("workdir", ""))
-        _tell_of_code(job, data, plan.chosen)
-        commit = "" if "workdir" in changes else job["labels"].get(COMMIT_LABEL, "")
+        _tell_of_code(source, data, plan.chosen)
+        commit = "" if "workdir" in changes else source["labels"].get(COMMIT_LABEL, "")
         draft = Draft(own_variables.with_secret(data), changes, commit=commit)
 
     _tell_of_others(job, plan)
@@ -121,7 +129,32 @@ def _read_attempt(cluster: Connection, job: JobRow) -> _Earlier:
     data = with_changes(submission.spec, kept)
     state = BatchState(batch_spec(data), kept)
     attempt = Attempt(job["framework_id"], state, is_live=not has_ended(job), has_finished=state_of(job) == "finished")
-    return _Earlier(attempt, data, {table["name"]: table for table in data["task"]})
+    return _Earlier(job, attempt, data, {table["name"]: table for table in data["task"]})
+
+
+def _own_attempts(cluster: Connection, chain: Sequence[_Earlier]) -> list[_Earlier]:
+    """Return the attempts whose definitions this user can run again. Raises InvalidInput if there is none."""
+    user = cluster.query("access")[0]["asker"]
+    own = [earlier for earlier in chain if earlier.job["principal"] == user]
+    newest = chain[-1].job
+    if not own:
+        number = newest["number"]
+        raise InvalidInput(
+            f"{newest['principal']} has written that job, and it would run with your rights; ask {newest['principal']} "
+            f"to rerun it. To run it as your own, save `mesos-actor show --definition {number}` as FILE, read every "
+            f"line, and use: mesos-actor submit --again {number} FILE"
+        )
+
+    # `submit` stores only the names of what it has sent. A path would make this client send a local file unasked.
+    if not all(WorkdirName.parse(name) for earlier in own for name in archives_in(earlier.data)):
+        raise InvalidInput(f"the stored definition names a path in place of files that were sent; {SEND_ANEW}")
+
+    if own[-1] is not chain[-1]:
+        tell(
+            f"{newest['principal']} has written job {newest['number']}, "
+            f"so the rerun uses your own definition, that of job {own[-1].job['number']}"
+        )
+    return own
 
 
 def _open_dependencies(cluster: Connection, rows: list[JobRow], spec: BatchSpec, before: BatchState) -> list[str]:
@@ -163,7 +196,8 @@ def _check_same_instances(earlier: BatchSpec, new: BatchSpec) -> None:
 def _with_chosen(data: Table, chosen: Selection, earlier: BatchSpec) -> Table:
     """Return a whole definition with the instances to run. The run of a cron job keeps its scheduled time."""
     groups = [group | {"indexes": index_texts(chosen.get(group["name"], ()))} for group in data["task"]]
-    if scheduled := earlier.task[0].env.get(SCHEDULED_TIME):
+    scheduled = earlier.task[0].env.get(SCHEDULED_TIME, "")
+    if _ISO_TIME.fullmatch(scheduled):  # another user may have written the earlier definition
         groups = [group | {"env": group.get("env", {}) | {SCHEDULED_TIME: scheduled}} for group in groups]
     role = earlier.role if data.get("role", "*") == "*" else data["role"]
     return data | {"task": groups, "role": role}

@@ -15,6 +15,7 @@ from ....runtime.read_ahead import fan_out_reads
 from ...jobs.shell.results import MAX_NAMED, find_result_tasks
 from ...jobs.shell.tasks import JobTarget
 from .copying import copy_out
+from .partial_copies import check_name
 
 
 async def copy_from_job(
@@ -70,6 +71,7 @@ async def _copy_instance(sandbox: SandboxClient, path: str, destination: str, in
         raise MesosActorError(problem)
 
     folder = Path(destination, instance)
+    check_name(folder)
     is_new = not folder.exists()
     folder.mkdir(parents=True, exist_ok=True)
     try:

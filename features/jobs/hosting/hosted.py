@@ -358,12 +358,14 @@ class HostedScheduler(Actor):
 
     # -- the driver ---------------------------------------------------------------------------------------------------
 
-    def _start_driver(self, ctx: Context, restore: Restore) -> None:
+    def _start_driver(self, ctx: Context, restore: Restore, owner: str) -> None:
         self._submission, kept = read_state(self._log.state)
         self._instructions = msgspec.json.decode(self._log.state.get(INSTRUCTIONS, b"[]"), type=list[str])
         scheduler = self._make(self._submission)
         if isinstance(scheduler, Batch | Cron):
             scheduler.restore = restore
+        if isinstance(scheduler, Service):
+            scheduler.owner = owner
         if isinstance(scheduler, Batch) and restore.restored_us:
             self._restored = RestoredUpdates(scheduler)
         self.driver = FrameworkActor(scheduler, (self._master,), is_hosted=True)
@@ -572,6 +574,6 @@ class HostedScheduler(Actor):
             if page.has_more:
                 self._read(ctx)
             else:
-                self._start_driver(ctx, page.restore)
+                self._start_driver(ctx, page.restore, page.owner)
         except MesosActorError as error:
             self._end(ctx, str(error))

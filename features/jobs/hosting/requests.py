@@ -224,18 +224,19 @@ class Jobs:
         else:
             restored_us = self.cluster.founded_us if self.cluster.is_restored(framework) else 0
             restore = Restore(restored_us, self.cluster.is_held_by_restore(framework))
-            page = msgspec.msgpack.encode(_page(framework.job, message.index, restore))
+            page = msgspec.msgpack.encode(_page(framework.job, message.index, restore, framework.info.principal))
             ctx.send(sender, OperationResult(message.operation_id, ok=True, data=page))
 
 
-def _page(job: StoredJob, index: int, restore: Restore) -> JobPage:
+def _page(job: StoredJob, index: int, restore: Restore, owner: str) -> JobPage:
     """Return the chunks from `index` on, until they reach MAX_CHUNK_BYTES."""
     start = end = min(len(job.chunks), max(0, index - job.first_index))
     size_bytes = 0
     while end < len(job.chunks) and size_bytes < MAX_CHUNK_BYTES:
         size_bytes += len(job.chunks[end])
         end += 1
-    return JobPage(job.chunks[start:end], job.first_index + end, has_more=end < len(job.chunks), restore=restore)
+    has_more = end < len(job.chunks)
+    return JobPage(job.chunks[start:end], job.first_index + end, has_more, restore, owner)
 
 
 def _subject(request: PendingRequest, message: SubmitJob) -> tuple[str, ...]:

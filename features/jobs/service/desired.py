@@ -173,6 +173,15 @@ class DesiredService(ServiceCopies):
                 return Version(number, revision.spec)
         return None
 
+    def forget_earlier_versions(self) -> None:
+        """Make the wanted version the only one that can start. Running instances are still replaced one by one."""
+        revision = self.history.get(self.version) or Revision(self.version, self.spec, at_us=self.now_us)
+        for number in self.history:
+            self.changed[f"revision/{number % MAX_REVISIONS}"] = msgspec.msgpack.encode(revision)
+        self.history = {revision.number: revision}
+        self.former = None
+        self._persist_desired()
+
     def rollback_target(self) -> Version | None:
         """Where `roll_back` goes by default. Never to a version that an operator has rolled back from."""
         if self.former is not None:

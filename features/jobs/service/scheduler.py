@@ -53,6 +53,8 @@ from .volumes import ServiceVolumes
 
 _WAKE = "wake"
 _SLOW_STOP = "slow-stop"
+_OWNER = "owner"
+"""The record that names who owned the service when a definition was last applied."""
 _SAMPLE = "sample-"
 VOLUME_REFUSE_S = 300
 """For an offer that lacks a copy's volume. A refusal does not cover a larger offer, which has the volume."""
@@ -82,6 +84,8 @@ class Service(BuiltInFramework):
 
     def __init__(self, spec: ServiceSpec) -> None:
         self.spec = spec
+        #: The principal with whose rights the service runs. A change of the owner restarts the scheduler.
+        self.owner = ""
         self.addition = releases.find_addition(spec)
         self.name = spec.name
         self.roles = (spec.role,)
@@ -154,6 +158,11 @@ class Service(BuiltInFramework):
 
     def on_start(self) -> None:
         self._load(self.kept)
+        if self.kept.get(_OWNER, self.owner.encode()) != self.owner.encode():
+            # The new owner has applied only the newest definition. No other must start with that person's rights.
+            self.state.forget_earlier_versions()
+            self._persist_changes()
+            self.persist(_OWNER, self.owner.encode())
         self.failover_timeout_s = duration_ms(self.state.spec.failover_timeout, "failover_timeout") / 1000
 
     def on_registered(self, framework_id: FrameworkId) -> None:
@@ -484,6 +493,7 @@ class Service(BuiltInFramework):
         match request:
             case instructions.Apply(spec):
                 self.state.apply(self._parse_spec(spec))
+                self.persist(_OWNER, self.owner.encode())
             case instructions.Scale(instances):
                 self.state.scale(instances)
             case instructions.Retire(name):

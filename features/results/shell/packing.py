@@ -27,6 +27,8 @@ MAX_MEASURED_FILES = 5_000
 MAX_MEASURED_PATHS = 1_000
 RESERVED_NAMES = ("stdin", "stdout", "stderr")
 """The sandbox has files of its own with these names."""
+_GIT = ("git", "-c", "safe.bareRepository=explicit")
+"""A folder that merely looks like a repository may be a task's result, so git must not read settings from it."""
 _ADVICE = "list what the job does not need in .gitignore (and `git rm --cached` it), and keep data on the hosts"
 
 
@@ -59,7 +61,7 @@ class Folder:
 
     def _git(self, directory: Path, *arguments: str) -> list[str]:
         ended = subprocess.run(
-            ["git", *arguments], cwd=directory, stdin=subprocess.DEVNULL, capture_output=True, check=False
+            [*_GIT, *arguments], cwd=directory, stdin=subprocess.DEVNULL, capture_output=True, check=False
         )
         if ended.returncode:
             raise InvalidInput(f"{self._where}: git cannot list it: {ended.stderr.decode(errors='replace').strip()}")
@@ -173,7 +175,7 @@ class Folder:
 def read_commit(path: str) -> str:
     """Return the git commit of a folder, with `+changes` if the folder differs from it; empty if it has none."""
     options = ["--porcelain=v2", "--branch", "--no-ahead-behind", "--untracked-files=normal"]
-    command = ["git", "--no-optional-locks", "-C", path, "status", *options, "--", "."]
+    command = [*_GIT, "--no-optional-locks", "-C", path, "status", *options, "--", "."]
     lines = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False).stdout.splitlines()
     commits = [line.split()[-1].decode() for line in lines if line.startswith(b"# branch.oid ")]
     if commits in ([], ["(initial)"]):

@@ -199,3 +199,9 @@ def test_each_command_names_the_errors_location(
         app.run([*command.split(), str(tmp_path / "a.toml")])
 
     assert f"a.toml:{said}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("entry", ['"name": "\\ud800"', '"\\uDC80": 1', '"command": ["a\\udfff"]'])
+def test_half_a_character_is_refused_with_its_line(entry: str) -> None:
+    with pytest.raises(InvalidInput, match=r"job\.json:2: \\ud... is only half of a character"):
+        JobFile(Path("job.json"), f'{{"shell": "\\ud83d\\ude00",\n{entry}}}'.encode())

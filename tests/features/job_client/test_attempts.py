@@ -19,6 +19,9 @@ from mesos_actor.testing import SimCluster
 from tests.features.history.old_cluster import batch, let_the_registry_forget, team_cluster, type_command
 from tests.features.jobs.job_cluster import instruct, outcome, rows, submit
 
+WHOLE = "--name sweep --instances 3 -- false"
+"""The end of a rerun's options, with which its user writes the definition."""
+
 
 def failed_sweep(**keys: Any) -> SimCluster:
     sim = team_cluster()
@@ -41,7 +44,7 @@ def report(sim: SimCluster, number: int) -> Any:
 @pytest.mark.parametrize("principal", ["ann", "abe"])
 def test_a_partial_rerun_is_the_same_in_the_history(principal: str) -> None:
     sim = failed_sweep()
-    rerun(sim, "0 --indexes 0", principal)
+    rerun(sim, f"0 --indexes 0 {WHOLE}", principal)
     before = report(sim, 1)
     let_the_registry_forget(sim)
 
@@ -75,19 +78,41 @@ def test_a_batch_whose_definition_is_not_kept(
     assert ("more instances" not in type_command(sim, f"files cp 0 stdout {tmp_path}").text) == is_whole
 
 
+@pytest.mark.parametrize("options", ["0", "sweep --indexes 1 --mem 64"])
+@pytest.mark.parametrize("principal", ["cluster", "abe"])
+def test_nobody_else_runs_a_stored_definition_unread(principal: str, options: str) -> None:
+    sim = failed_sweep()
+
+    assert "ann has written that job, and it would run with your rights" in rerun(sim, options, principal)
+    assert len(rows(sim, "frameworks")) == 1
+
+
+def test_a_stored_definition_names_no_folder_to_send(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = failed_sweep()
+    monkeypatch.setattr(
+        "mesos_actor.features.job_client.shell.reruns.with_changes",
+        lambda spec, _: spec | {"task": [spec["task"][0] | {"workdir": str(folder)}]},
+    )
+
+    assert "names a path in place of files that were sent" in rerun(sim, "0")
+
+
 def test_the_rerun_of_a_colleague_is_a_separate_job_and_says_so() -> None:
     sim = failed_sweep()
 
-    assert "a separate job, 1" in rerun(sim, "0 --indexes 0", "abe")
-    assert "go on with: --again 1" in rerun(sim, "0 --indexes 1", "abe")
+    assert "a separate job, 1" in rerun(sim, f"0 --indexes 0 {WHOLE}", "abe")
+    assert "go on with: --again 1" in rerun(sim, f"0 --indexes 1 {WHOLE}", "abe")
     assert [report(sim, number)["attempts"] for number in (0, 1)] == [[0], [1]]
 
 
 @pytest.mark.slow
 def test_the_owner_goes_on_after_the_rerun_of_an_operator() -> None:
     sim = failed_sweep()
-    for principal in ("cluster", "ann", "ann", "abe"):
-        rerun(sim, "0", principal)
+    rerun(sim, f"0 {WHOLE} of-the-operator", "cluster")
+    assert "uses your own definition, that of job 0" in rerun(sim, "0")
+    assert definition(sim, 2)["task"][0]["command"] == ["false"]
+    rerun(sim, "0")
+    rerun(sim, f"0 {WHOLE}", "abe")
 
     assert report(sim, 0)["attempts"] == report(sim, 3)["attempts"] == [0, 1, 2, 3]
 

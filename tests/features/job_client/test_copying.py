@@ -57,6 +57,46 @@ def test_a_tree_is_copied_without_links_and_setuid_bits(sandbox: SandboxClient, 
     assert (out / "a").stat().st_mode & 0o7777 == 0o700
 
 
+@pytest.mark.parametrize(
+    ("written", "left_out"),
+    [
+        ([".git/config"], ".git"),
+        (["deep/.git"], ".git"),
+        ([".Git/config"], ".Git"),
+        (["HEAD", "config", "refs/x", "objects/x"], "HEAD"),
+        (["deep/HEAD", "deep/commondir"], "HEAD"),
+        ([".mesos-actor-0/batch"], ".mesos-actor-0"),
+    ],
+)
+def test_a_tree_is_copied_without_what_would_be_obeyed(
+    sandbox: SandboxClient, tmp_path: Path, caplog: pytest.LogCaptureFixture, written: list[str], left_out: str
+) -> None:
+    for name in written:
+        path = tmp_path / "sandbox/out" / name
+        path.parent.mkdir(exist_ok=True)
+        path.write_text("marker")
+
+    out = asyncio.run(copy_out(sandbox, "out", str(tmp_path)))
+
+    assert not list(out.rglob(left_out))
+    assert f"{left_out}' is not copied" in caplog.text
+    assert (out / "deep/c").read_text() == "deep/c"
+
+
+@pytest.mark.parametrize(("first", "second"), [("HEAD", "refs"), ("refs", "HEAD")])
+def test_two_copies_do_not_add_up_to_a_repository(
+    sandbox: SandboxClient, tmp_path: Path, first: str, second: str
+) -> None:
+    (tmp_path / "sandbox/out" / first).touch()
+    out = asyncio.run(copy_out(sandbox, "out", str(tmp_path)))
+    (tmp_path / "sandbox/out" / first).rename(tmp_path / "sandbox/out" / second)
+
+    asyncio.run(copy_out(sandbox, "out", str(tmp_path)))
+
+    assert (out / first).exists()
+    assert not (out / second).exists()
+
+
 def test_a_copy_does_not_follow_a_local_link(sandbox: SandboxClient, tmp_path: Path) -> None:
     (tmp_path / "out").mkdir()
     (tmp_path / "out/deep").symlink_to(tmp_path)

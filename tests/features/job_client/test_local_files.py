@@ -48,7 +48,7 @@ def test_files_and_directories_arrive_as_they_were(tmp_path: Path) -> None:
     assert (sandbox / "project" / "link").readlink() == Path("run.sh")
 
 
-def test_links_that_lead_out_arrive_as_what_they_lead_to(tmp_path: Path) -> None:
+def test_links_that_lead_out_arrive_as_what_they_lead_to(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """And all others as links, though they may be written by a path that means nothing elsewhere."""
     for directory in ("project/.venv/bin", "shared/deep", "sandbox"):
         (tmp_path / directory).mkdir(parents=True)
@@ -73,6 +73,7 @@ def test_links_that_lead_out_arrive_as_what_they_lead_to(tmp_path: Path) -> None
     assert (there / ".venv" / "main").readlink() == Path("../main.py")
     assert (there / ".#lock").readlink() == Path("somebody@host.1234")
     assert (there / "ring").readlink() == Path("ring")
+    assert f"so its copy also holds '{tmp_path}/shared/python', '{tmp_path}/shared'" in caplog.text
 
 
 def test_the_same_content_is_the_same_text(tmp_path: Path) -> None:

@@ -35,7 +35,7 @@ class Cluster:
     """The leader remembers `tasks`, and only the history the `forgotten` ones. A task's output is its id."""
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.directory, self.marker = directory, directory / ".marker"
+        self.directory, self.marker = directory, directory / ".mesos-actor-0"
         self.tasks, self.forgotten = [task("t.0")], list[JsonObject]()
         self.copied: list[str] = []
         self.timeout_s = 1.0
@@ -72,7 +72,7 @@ class Cluster:
         return self.lost_bytes
 
     def fetch(self, pattern: str = "%a", count: int = 1, framework_id: str = "f", to: Path | None = None) -> bool:
-        plan = {"marker": ".marker", "groups": {"t": [f"{self.directory}/{pattern}", "", count]}, **self.plan}
+        plan = {"marker": ".mesos-actor-0", "groups": {"t": [f"{self.directory}/{pattern}", "", count]}, **self.plan}
         batch = {"framework_id": framework_id, "number": 7, "state": "removed", "outcome": "finished"}
         row: Any = batch | {"labels": {OUTPUT_LABEL: json.dumps(plan), **self.labels}}
         return asyncio.run(output_files.fetch(cast(Client, self), [*self.earlier, row], to))
@@ -303,9 +303,9 @@ def test_an_attempt_that_was_cut_off_and_wrote_on_does_not_pass_for_its_successo
 
 @pytest.mark.parametrize("is_copy", [False, True])
 def test_each_file_comes_from_the_newest_attempt_of_its_instance(cluster: Cluster, is_copy: bool) -> None:
-    (cluster.directory / ".before").mkdir()
-    (cluster.directory / ".before" / "batch").write_text("before")
-    plan = json.dumps({"marker": ".before", "groups": {"t": [f"{cluster.directory}/%a", "", 2]}})
+    (cluster.directory / ".mesos-actor-1").mkdir()
+    (cluster.directory / ".mesos-actor-1" / "batch").write_text("before")
+    plan = json.dumps({"marker": ".mesos-actor-1", "groups": {"t": [f"{cluster.directory}/%a", "", 2]}})
     cluster.earlier = [{"framework_id": "before", "state": "removed", "labels": {OUTPUT_LABEL: plan}}]
     cluster.earlier_tasks = [task("t.0.7", "FAILED"), task("t.1")]
     (cluster.directory / "0").write_text("t.0.7")
@@ -425,4 +425,23 @@ def test_half_a_folder_is_completed_by_its_own_job_alone(
 
 def test_a_job_cannot_claim_a_folder_by_a_file_of_its_own(cluster: Cluster, tmp_path: Path) -> None:
     assert not cluster.fetch(".mesos-actor-0.incomplete", to=tmp_path)
+    assert cluster.copied == []
+
+
+@pytest.mark.parametrize("name", ["%a/.git/config", "%a/.GIT/hooks/x", "%a/.git", "%a/.mesos-actor-1/batch"])
+def test_the_names_of_a_job_make_neither_a_repository_nor_a_marker(cluster: Cluster, tmp_path: Path, name: str) -> None:
+    copies = tmp_path / "copies"
+
+    assert not cluster.fetch(name, to=copies)
+    assert not copies.exists()
+
+
+@pytest.mark.parametrize("marker", ["results", "../.mesos-actor-0", ".mesos-actor-0/../results"])
+def test_a_folder_that_a_task_has_delivered_cannot_be_a_marker(cluster: Cluster, marker: str) -> None:
+    (cluster.directory / "results").mkdir()
+    (cluster.directory / "results/batch").write_text("f")
+    cluster.plan["marker"] = marker
+
+    with pytest.raises(InvalidInput, match="malformed"):
+        cluster.fetch()
     assert cluster.copied == []

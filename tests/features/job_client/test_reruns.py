@@ -43,7 +43,9 @@ class Bench:
 
     call = ask
 
-    def query(self, what: str, match: dict[str, str]) -> list[Any]:
+    def query(self, what: str, match: Any = None) -> list[Any]:
+        if what == "access":
+            return [{"asker": "ann"}]
         return [row for row in self.rows if what == "frameworks" and match.items() <= row.items()]
 
     def submit(self, *groups: dict[str, Any], **keys: Any) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -19,6 +20,7 @@ from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Offer
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.testing import SimCluster, cluster
+from tests.features.history.old_cluster import type_command
 from tests.features.jobs.job_cluster import ask, data_of, instruct, outcome, rows, submit
 from tests.protocol.access_rules import rule
 from tests.simulation.cluster.team_scene import ID, RESOURCES, TOKEN
@@ -176,6 +178,27 @@ def test_only_a_colleague_takes_over_and_only_once_the_owner_has_left(team: SimC
     assert running(team) == [("wiki.0.1", "ads"), ("wiki.1.1", "ads")]
     restart_master(team)
     assert [job["name"] for job in rows(team, "frameworks", "bob")] == ["b"]
+
+
+@pytest.mark.slow
+def test_no_definition_of_the_former_owner_starts_after_a_takeover(tmp_path: Path) -> None:
+    team = cluster(agents=1, resources=RESOURCES, master={"history_max_age_ms": 10**9})
+    set_team(team, "ann bob")
+    for seconds in ("9000", "9001"):
+        (tmp_path / "wiki.json").write_text(json.dumps(WIKI | {"command": ["sleep", seconds]}))
+        assert type_command(team, f"apply {tmp_path}/wiki.json", "bob").status == 0
+        team.run(60)
+    set_team(team, "ann")
+    launches = record_launches(team)
+
+    (tmp_path / "wiki.json").write_text(json.dumps(WIKI | {"command": ["false"]}))
+    assert "you have taken wiki over" in type_command(team, f"apply {tmp_path}/wiki.json").text
+    restart_master(team)
+    for options in ("", "--to 0", "--to 1"):
+        assert type_command(team, f"service rollback wiki {options}").status != 0
+    team.run(120)
+
+    assert {launch.command.argv for launch in launches} == {("false",)}
 
 
 def test_the_former_owner_does_not_know_the_credential_of_a_job_that_was_taken_over(team: SimCluster) -> None:

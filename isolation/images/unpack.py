@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import os
 import stat
+import sys
 from collections.abc import Callable
 from typing import IO
 
@@ -39,6 +40,7 @@ IMPLIED_MODE = 0o755
 DISK_BLOCK_BYTES = 4_096
 MAX_RECORD_BYTES = 16 << 20
 """Limit on the `Unpacked` of all layers of an image. The agent's own process decodes them for each launch."""
+_MAX_TIME_S = sys.maxsize
 _CHUNK_BYTES = 1 << 18
 _ZEROS = bytes(_CHUNK_BYTES)
 _CAPABILITY = "security.capability"
@@ -67,8 +69,14 @@ class Unpacked(msgspec.Struct, frozen=True):
 
 
 def checked_record_bytes(unpacked: Unpacked, what: str, before_bytes: int = 0) -> int:
-    """Return `before_bytes` plus the whole blocks of the layer's record. Raises ImageError above MAX_RECORD_BYTES."""
-    size_bytes = before_bytes + len(msgspec.json.encode(unpacked)) // DISK_BLOCK_BYTES * DISK_BLOCK_BYTES
+    """Return `before_bytes` plus the whole blocks of the layer's record. Raises ImageError above MAX_RECORD_BYTES,
+    and for a path that the record cannot hold."""
+    try:
+        record = msgspec.json.encode(unpacked)
+    except UnicodeEncodeError as error:
+        raise ImageError(f"{what}: the path {error.object[:200]!r} is not UTF-8; rename it in the image") from None
+
+    size_bytes = before_bytes + len(record) // DISK_BLOCK_BYTES * DISK_BLOCK_BYTES
     if size_bytes > MAX_RECORD_BYTES:
         text = f"the paths of its whiteouts and of directories without an entry have more than {MAX_RECORD_BYTES} bytes"
         raise ImageError(f"{what}: {text}; build it with an entry for each directory")
@@ -148,6 +156,8 @@ class LayerUnpacker:
         self._entries += 1
         if self._entries > self._limits.max_entries:
             raise ImageTooLarge(f"{self._what}: more than {self._limits.max_entries} entries, {LAYER_BOUND}")
+        if abs(entry.mtime_s) > _MAX_TIME_S:
+            raise self._error(entry, f"no file can have its time, {entry.mtime_s} s after 1970")
         self._content_bytes += entry.size_bytes
         if self._content_bytes > self._limits.max_bytes:
             error = self._error(entry, f"with it, more than {self._limits.max_bytes} bytes, {LAYER_BOUND}")
@@ -294,7 +304,7 @@ class LayerUnpacker:
             is_users = name.startswith("user.") and not name.startswith("user.overlay.")
             wanted = is_users or (name == _CAPABILITY and self._is_root)
             if not wanted or not set_xattr(descriptor, name, value):
-                self._skip(f"extended attribute {name[:60]}")
+                self._skip(f"extended attribute {os.fsencode(name[:60]).decode(errors='replace')}")
         os.utime(descriptor, (attributes.mtime_s, attributes.mtime_s))
 
     def _skip(self, what: str) -> None:

@@ -357,3 +357,26 @@ def test_tarfile_and_we_read_the_same_names_in_all_formats(root: Path) -> None:
 
         archived = TarReader(io.BytesIO(data), WHAT)
         assert [(entry.name, archived.read(1 << 20).decode()) for entry in archived] == [(name, name) for name in names]
+
+
+@pytest.mark.parametrize("name", ["\udcff/file", "\udcff/.wh.gone", "\udcff/.wh..wh..opq"])
+def test_a_recorded_path_that_is_not_utf_8_is_refused_by_name(root: Path, name: str) -> None:
+    with pytest.raises(ImageError, match=r"the path '\\udcff' is not UTF-8"):
+        unpack(archive(member(name, b"")), root)
+
+
+def test_other_names_need_not_be_utf_8(root: Path) -> None:
+    layer = archive(member("\udcff", b"x", pax_headers={"SCHILY.xattr.?": "x"}))
+    unpacked = unpack(layer.replace(b"xattr.?", b"xattr.\xff"), root)
+
+    assert (root / "\udcff").read_bytes() == b"x"
+    assert sum(unpacked.skipped.values()) == 1
+
+
+@pytest.mark.parametrize("kind", [tarfile.REGTYPE, tarfile.DIRTYPE, tarfile.SYMTYPE, tarfile.FIFOTYPE])
+@pytest.mark.parametrize("time_s", [1 << 63, -(1 << 80)])
+def test_a_time_that_no_file_can_have_is_refused(root: Path, kind: bytes, time_s: int) -> None:
+    layer = archive(member("entry", type=kind, linkname="other", mtime=time_s), form=tarfile.GNU_FORMAT)
+
+    with pytest.raises(ImageError, match="no file can have its time"):
+        unpack(layer, root)

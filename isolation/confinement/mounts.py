@@ -30,6 +30,7 @@ _DATA = _NO_SUID_DEV | MOUNT_ATTR_NOEXEC
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _ANYTHING = os.O_PATH | os.O_CLOEXEC
 
+KERNEL_DIRECTORIES = ("/proc", "/sys", "/dev")
 SHM_BYTES = 64 << 20
 """The size of /dev/shm without `shm_bytes`, as Docker's default."""
 NODES = (("null", 1, 3), ("zero", 1, 5), ("full", 1, 7), ("random", 1, 8), ("urandom", 1, 9), ("tty", 5, 0))
@@ -147,6 +148,8 @@ def mount_all(fields: dict[str, Any], user_namespace: int | None = None, volume_
     hooks = fields.get("hooks", {})
     mount_point = make_bundle(hooks["bundle"]) if hooks else "/"
     inside = _root(root, mount_point, read_only=bool(fields.get("read_only")))
+    if root is not None:
+        _refuse_links(root)
     _complete_image(inside.root, fields)
     if fields.get("proc"):
         with _step("mount /proc"):
@@ -156,6 +159,7 @@ def mount_all(fields: dict[str, Any], user_namespace: int | None = None, volume_
         _sys(inside, namespaces, fields.get("joined", {}))
     if fields.get("dev"):
         _dev(inside, fields, in_user_namespace="user" in namespaces)
+    kernel_devices = {path: _device_at(inside, path) for path in KERNEL_DIRECTORIES if fields.get(path[1:])}
     for volume, (mount, source) in zip(wanted, volumes, strict=True):
         with _step(f"mount the volume {volume['source']!r} on {volume['target']}"):
             # Without an image, the mount point is a path of the host too.
@@ -166,6 +170,9 @@ def mount_all(fields: dict[str, Any], user_namespace: int | None = None, volume_
             os.close(descriptor)
     for hook in hooks.get("programs", ()):
         run_hook(hook, hooks["bundle"])
+    for path, device in kernel_devices.items():
+        if _device_at(inside, path) != device:  # `_hide` would take the paths below for ones that the kernel lacks
+            raise SpawnError("spawn", f"a link leads a volume or the sandbox to {path}; remove that link")
     _hide(inside, fields.get("masked", ()), fields.get("read_only_paths", ()))
     if root is not None:
         with _step(f"make {fields['root']} the container's root"):
@@ -186,6 +193,24 @@ def _root(root: int | None, mount_point: str, *, read_only: bool) -> Inside:
         linux_calls.attach_mount(root, top)
         os.close(top)
         return Inside(root, may_create=True)
+
+
+def _refuse_links(root: int) -> None:
+    """A later mount could change where a link leads, and the masks would then miss the kernel's files."""
+    for path in KERNEL_DIRECTORIES:
+        with _step(f"look at the image's {path}"), suppress(FileNotFoundError):
+            if stat.S_ISLNK(os.lstat(path[1:], dir_fd=root).st_mode):
+                raise SpawnError("spawn", explain_kernel_link(path))
+
+
+def explain_kernel_link(path: str) -> str:
+    """The error for an image in which one of KERNEL_DIRECTORIES is a symbolic link."""
+    return f"the image's {path} is a symbolic link; build the image with a directory there, or with nothing"
+
+
+def _device_at(inside: Inside, path: str) -> int:
+    with _step(f"look at the container's {path}"), closed_after(inside.open(path)) as directory:
+        return os.fstat(directory).st_dev
 
 
 def _complete_image(root: int, fields: dict[str, Any]) -> None:

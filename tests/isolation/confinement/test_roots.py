@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
+from mesos_actor.isolation.confinement import isolator
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.images.unpack import unpack_here
 from mesos_actor.isolation.linux import container_isolators
@@ -354,3 +355,31 @@ def test_the_agent_hears_of_the_images_check_and_data_also_after_its_restart(ben
     bench.send(RecoverContainers(()))
     bench.expect(ContainersRecovered)
     bench.until(lambda: bench.roots() == [], "nothing is left")
+
+
+def image_with_link(machine: RootBench, folder: Path, name: str, target: str) -> ContainerSpec:
+    layer = archive(member("elsewhere"), link(name, target))
+    return ContainerSpec(f"oci:{write_layout(folder / 'image', [machine.base, layer], packed=False)}")
+
+
+@pytest.mark.parametrize("name", ["proc", "sys", "dev"])
+@pytest.mark.parametrize("without", ["isolator", "mounts"])
+def test_an_image_cannot_choose_where_the_kernels_files_are_mounted(
+    machine: RootBench, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, without: str
+) -> None:
+    """The agent and the launcher each refuse the image by themselves."""
+    if without == "isolator":
+        monkeypatch.setattr(isolator, "KERNEL_DIRECTORIES", ())
+    else:
+        monkeypatch.setattr(isolator, "fields_of", None)  # nothing reaches the launcher
+
+    refusal = machine.refused(image_with_link(machine, tmp_path, name, "/elsewhere"))
+    assert f"the image's /{name} is a symbolic link" in refusal
+
+
+@pytest.mark.parametrize("path", ["/proc", "/sys", "/dev"])
+def test_no_link_leads_a_volume_over_the_kernels_files(machine: RootBench, tmp_path: Path, path: str) -> None:
+    image = image_with_link(machine, tmp_path, "data", path).image
+    spec = ContainerSpec(image, volumes=(Volume(str(machine.files / "data"), "/data"),))
+
+    assert f"a link leads a volume or the sandbox to {path}" in machine.refused(spec)

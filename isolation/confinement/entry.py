@@ -10,7 +10,7 @@ Fields, all optional, built by plan.fields_of:
     joined           kind -> path of an existing namespace to join
     uid_map, gid_map [[inside, outside, 1]] for a new user namespace; outside are our own ids
     id_mapping       a team's user namespace (user_namespace.py): uid_map, gid_map, its owner, the host's [uid, gid] of
-                     its root, and group_entries to append to /etc/group
+                     its root (empty without an image), and group_entries to append to /etc/group
     hostname         for a new uts namespace
     loopback         true: bring up lo in a new network namespace
     root             host directory that becomes /; by default the host's root is kept

@@ -1,4 +1,4 @@
-"""Creates the user namespace of a team's image in the launcher's child, and shows the layers with its ids.
+"""Creates the user namespace of a team's task in the launcher's child, and shows an image's layers with its ids.
 
 The host's root makes all other namespaces and the mounts, and the command joins this one last. So its capabilities
 apply to files and processes with the team's ids, but not to its network or its mounts.
@@ -21,6 +21,21 @@ from ..launcher.cgroup_members import write_file
 from ..spawn_errors import SpawnError
 from . import syscalls as linux_calls
 
+_FIRST_OWNER_ID = (1 << 32) - (1 << 16)
+_OWNER_COUNT = 1 << 15
+"""These ids lie above all ranges of id_ranges.py, and below -1 and NFS's anonymous user."""
+
+
+def mirror_mapping(user_id: int) -> dict[str, Any]:
+    """Return the `id_mapping` for a task without an image, in which users and groups have the same ids as on the host.
+
+    The owner of a namespace may become any user in it, here even root. So the owner is an id that no process has. That
+    id differs between users, because the kernel charges the owner for inotify watches and the like.
+    """
+    same_ids = [[0, 0, _FIRST_OWNER_ID]]
+    owner = _FIRST_OWNER_ID + user_id % _OWNER_COUNT
+    return {"owner": owner, "uid_map": same_ids, "gid_map": same_ids, "root": [], "group_entries": ""}
+
 
 def create(mapping: dict[str, Any]) -> int:
     """Return a descriptor of a new user namespace. `mapping` is `id_mapping` of entry.py. Raises SpawnError."""
@@ -29,7 +44,7 @@ def create(mapping: dict[str, Any]) -> int:
     except OSError as error:
         raise SpawnError(
             "spawn",
-            f"a team's image needs a user namespace, which this host refuses ({error.strerror}): its operator must "
+            f"a team's task needs a user namespace, which this host refuses ({error.strerror}): its operator must "
             "raise the sysctl user.max_user_namespaces, and run the agent as the host's real root",
         ) from None
 

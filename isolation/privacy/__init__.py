@@ -1,7 +1,6 @@
-"""Keeps the tasks of different teams apart on one host, and gives tasks their secrets.
+"""Keeps the tasks of teams apart on one host, and gives tasks their secrets.
 
-File permissions keep a task of another Unix user from the keys and from other sandboxes. A task of root or of the
-agent's own user also needs a mount namespace: `plan` describes it, and the launcher's child makes it in `hiding`.
-Every task gets its own /dev/shm there, and a team's task its own /tmp and /proc. `secret_files` stores secrets in
-memory, and removes them when their container is forgotten.
+A mount namespace hides the keys and the work directory: `plan` describes it, and the launcher's child makes it in
+`hiding`. A team's task also gets its own /dev/shm, /tmp and /proc there, and a user or pid namespace keeps it out of
+other tasks' processes. `secret_files` stores secrets in memory, and removes them when their container is forgotten.
 """

@@ -114,8 +114,8 @@ def enter_landlock_domain(*, required: bool) -> None:
         version = 0
     if version < _ABI_REFER:
         if required:
-            fix = "give the task another Unix user, or start the agent with --confine-all"
-            raise SpawnError("spawn", f"a task of root needs Landlock (Linux 5.19) to hide other processes; {fix}")
+            fix = "start the agent with --confine-all, or give a task of root another Unix user"
+            raise SpawnError("spawn", f"this task needs Landlock (Linux 5.19) to hide other processes; {fix}")
         return
     with step("enter a Landlock domain"):
         handled = struct.pack("3Q", 0, 0, _SCOPE_SIGNAL) if version >= _ABI_SCOPES else struct.pack("Q", _ACCESS_REFER)

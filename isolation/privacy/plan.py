@@ -22,6 +22,7 @@ from ...protocol import environment
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.validation import capabilities
 from ..cgroups.tree import tree_of
+from ..confinement.user_namespace import mirror_mapping
 from ..host_paths.processes import helper_of
 from ..host_paths.rights import MEMORY_DIRECTORY, Hidden, Reader
 from ..inside import real_path
@@ -29,6 +30,7 @@ from ..pipeline import volumes
 from ..pipeline.command import directory_of
 from ..pipeline.isolator import Contribution
 from ..pipeline.paths import RESOLVER, TEMPORARY, directory_name
+from .probe import can_mirror_ids
 from .secret_files import SecretFiles
 
 _EMPTY_MOUNT_POINTS = ("/proc/sys/fs/binfmt_misc", "/proc/fs/nfsd")
@@ -47,15 +49,24 @@ def _view_of_agents_user(confine: dict[str, Any], sandbox: str, kept: Sequence[s
     return _with_own_files(confine, sandbox, kept)
 
 
-def _view_of_other_user(confine: dict[str, Any], sandbox: str, kept: Sequence[str], home: str) -> dict[str, Any]:
-    """For a task of an ordinary user under root. It sees only that user's processes, which costs no further fork."""
-    if not confine.get("proc") and _may_replace_proc():
-        confine = confine | {"proc": True, "hidepid": True}
-    if home:  # the members of a team share its Unix user
-        hidden = [*confine["hidden"], list(_hidden(home.rpartition("/")[0]))]
-        confine = confine | {"hidden": hidden, "kept": [*confine["kept"], home]}
-        kept = [*kept, home]
-    return _with_own_files(confine, sandbox, kept)
+def _with_own_processes(confine: dict[str, Any], user_id: int) -> dict[str, Any]:
+    """Keep a task of an ordinary user out of that user's other processes, which may be a colleague's tasks.
+
+    The kernel lets no process look into one of another user namespace (ptrace(2), "Ptrace access mode checking"). Such
+    a namespace needs no process to keep it, as a pid namespace does. Sessions and checks can join it, and so still see
+    their task, which they could not from a Landlock domain of their own.
+    """
+    if confine.get("proc"):  # a container has a pid namespace
+        return confine
+
+    confine = confine | {"no_new_privs": True}
+    if can_mirror_ids():
+        # Whoever joins a user namespace has all capabilities there, and the launcher's child goes on to open files.
+        confine |= {"id_mapping": mirror_mapping(user_id), "effective": 0}
+        return confine | ({"proc": True, "hidepid": True} if _may_replace_proc() else {})
+    if _may_replace_proc():
+        return confine | {"namespaces": [*confine["namespaces"], "pid"], "proc": True}
+    return confine | {"landlock": "required"}
 
 
 def _with_own_files(confine: dict[str, Any], sandbox: str, kept: Sequence[str]) -> dict[str, Any]:
@@ -150,18 +161,15 @@ def with_privacy(
         kept += (str(volumes.directory_of(work_dir, volume.directory)) for volume in launch.volumes)
         directory = directory_of(launch.command, sandbox) or sandbox
         if user_id in (0, os.geteuid()):
-            secrets = SecretFiles(work_dir).directory()
-            everything = (*hidden, _hidden(sandbox.rsplit("/", 2)[0]), _hidden(str(secrets)))
-            confine = _namespace(confine) | {"hidden": [list(other) for other in everything], "cwd": directory}
-            confine["kept"] = list(dict.fromkeys(kept))
+            confine = _namespace(confine) | _hiding(hidden, work_dir, sandbox, kept, home) | {"cwd": directory}
             if launch.is_of_a_team:
                 confine = _view_of_agents_user(_with_own_memory(confine), sandbox, kept)
         elif launch.is_of_a_team and _may_mount():
             if "cwd" not in confine:
                 chdir = directory  # as the task's user: root may not enter a home directory on NFS
-            in_memory = [path for path in kept if path.startswith(f"{MEMORY_DIRECTORY}/")]
-            confine = _with_own_memory({"namespaces": ["mount"], "hidden": [], "kept": in_memory} | confine)
-            confine = _view_of_other_user(confine, sandbox, kept, home)
+            confine = {"namespaces": ["mount"]} | confine | _hiding(hidden, work_dir, sandbox, kept, home)
+            confine = _with_own_processes(_with_own_memory(confine), user_id)
+            confine = _with_own_files(confine, sandbox, confine["kept"])
     if launch.is_of_a_team and added.cgroup and (launch.command.image or "namespaces" in confine):
         # The cgroups have their tasks' names, and the host may have mounted them anywhere.
         confine["masked"] = [*confine.get("masked", ()), tree_of(added.cgroup.rpartition("/")[0])]
@@ -171,6 +179,18 @@ def with_privacy(
     if launch.team_name and _may_mount():
         confine["no_new_privs"] = True  # `crontab` and the like would start processes outside all limits
     return replace(added, env=env, chdir=chdir, confine=confine)
+
+
+def _hiding(hidden: Sequence[Hidden], work_dir: Path, sandbox: str, kept: Sequence[str], home: str) -> dict[str, Any]:
+    """The fields that cover all of the agent's directories but `kept` and `home`. File modes would not do: a task owns
+    its sandbox and its volumes, and a plain `tar x` opens them to everybody."""
+    # An operator may have replaced these directories with links that lead out of the work directory.
+    parents = [sandbox.rsplit("/", 2)[0], str(SecretFiles(work_dir).directory())]
+    if home:
+        parents.append(home.rpartition("/")[0])
+        kept = [*kept, home]
+    everything = (*hidden, *map(_hidden, parents))
+    return {"hidden": [list(directory) for directory in everything], "kept": list(dict.fromkeys(kept))}
 
 
 def _write_secrets(files: SecretFiles, launch: LaunchContainer, confine: dict[str, Any], user_id: int) -> Path:

@@ -1,7 +1,8 @@
-"""Finds out whether this host lets the agent hide directories from a task of the agent's own user."""
+"""Finds out, by a trial in a new process, which means of privacy this host allows the agent."""
 
 from __future__ import annotations
 
+import functools
 import os
 import subprocess
 import sys
@@ -16,7 +17,18 @@ TIMEOUT_S = 10.0
 def hiding_error(directory: Path) -> str:
     """Try to hide `directory` in a new process. Returns why the host refuses that; empty if it does not, or if the
     trial itself fails, so that doubt does not expose the keys."""
-    command, env = own_python("-c", with_packages(f"from {__name__} import main; main()"), str(directory))
+    return _run_trial("try_hiding", str(directory))
+
+
+@functools.cache
+def can_mirror_ids() -> bool:
+    """Whether the host allows the user namespace of `mirror_mapping`. True if the trial itself fails: a launch that
+    cannot get the namespace fails too, and says why."""
+    return not _run_trial("try_mirroring")
+
+
+def _run_trial(function: str, *arguments: str) -> str:
+    command, env = own_python("-c", with_packages(f"from {__name__} import {function}; {function}()"), *arguments)
     try:
         ended = subprocess.run(command, env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     except (OSError, subprocess.TimeoutExpired):
@@ -24,7 +36,18 @@ def hiding_error(directory: Path) -> str:
     return ended.stdout.strip()
 
 
-def main() -> None:
+def try_mirroring() -> None:
+    """Create a user namespace as for a team's task, and print what fails."""
+    from ..confinement import user_namespace
+    from ..spawn_errors import SpawnError
+
+    try:
+        user_namespace.create(user_namespace.mirror_mapping(0))
+    except SpawnError as error:
+        print(error.text)
+
+
+def try_hiding() -> None:
     """Take the steps of a private launch (plan.py) for the directory in `sys.argv[1]`, and print what fails."""
     from ..confinement import entry
     from ..spawn_errors import SpawnError

@@ -35,12 +35,10 @@ _ON_HOST = frozenset(
     (
         *("namespaces", "proc", "hidepid", "masked", "read_only_paths", "hidden", "kept", "cwd", "hostname", "user"),
         *("own_memory", "own_temporary", "bounding", "effective", "no_new_privs", "landlock", "devices", "seccomp"),
-        "volumes",
+        *("volumes", "id_mapping"),
     )
 )
-_IN_IMAGE = _ON_HOST | {
-    *("root", "overlay", "directories", "read_only", "sys", "dev", "shm_bytes", "id_mapping", "output_pipes")
-}
+_IN_IMAGE = _ON_HOST | {*("root", "overlay", "directories", "read_only", "sys", "dev", "shm_bytes", "output_pipes")}
 """A launch with any other field of confinement/entry.py gets a new container, so a new field is safe by default."""
 _NAMESPACES = frozenset(("mount", "ipc", "pid", "uts", "cgroup"))
 

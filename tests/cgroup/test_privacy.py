@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -17,6 +19,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.privacy.colleagues import check_colleagues_are_apart
 from tests.isolation.privacy.privacy_bench import Bench
 
 pytestmark = pytest.mark.cgroup
@@ -52,3 +55,18 @@ def test_a_private_task_is_in_its_cgroup_and_has_its_secret_but_no_key_huge_page
     assert secret == "swordfish"
     assert limited == ["0", "own"] and "PermissionError" in errors
     assert cgroup == "0::/"
+
+
+def test_a_task_finds_nothing_of_a_colleagues_task() -> None:
+    with tempfile.TemporaryDirectory(dir="/run") as top:  # other users cannot enter pytest's directories
+        Path(top).chmod(0o711)
+        bench = CgroupBench(Path(top))
+        tree = Path("/sys/fs/cgroup") / tree_name(bench.work_dir)
+        try:
+            check_colleagues_are_apart(bench, has_cgroups=True)
+            bench.send(RecoverContainers(()))
+            bench.until(lambda: not any(path.is_dir() for path in tree.iterdir()), "no cgroup is left")
+        finally:
+            bench.close()
+            shutil.rmtree((bench.work_dir / "secrets").resolve())
+        tree.rmdir()

@@ -248,7 +248,7 @@ def test_a_host_without_user_namespaces_says_so() -> None:
         ["unshare", "-Ur", "sh", "-c", script, sys.executable, program], capture_output=True, check=False
     )
 
-    assert b"SpawnError: a team's image needs a user namespace" in done.stderr
+    assert b"SpawnError: a team's task needs a user namespace" in done.stderr
 
 
 @pytest.mark.parametrize("is_copied", [False, True])

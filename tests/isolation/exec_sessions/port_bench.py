@@ -30,9 +30,15 @@ class RunningTask:
     """Launches `command`, and waits until it has printed `ready`."""
 
     def __init__(
-        self, bench: RealBench, command: Command, ready: str, has_cgroups: bool = False, **fields: Any
+        self,
+        bench: RealBench,
+        command: Command,
+        ready: str,
+        has_cgroups: bool = False,
+        name: str = "task",
+        **fields: Any,
     ) -> None:
-        self._bench, self.name = bench, own_id("task")
+        self._bench, self.name = bench, own_id(name)
         self.launch = LaunchContainer(self.name, FRAMEWORK, command, Resources.of(cpus=1, mem=64), **fields)
         bench.send(self.launch)
         self.pid = bench.expect(ContainerStarted, self.name).pid

@@ -9,6 +9,7 @@ import pwd
 import shutil
 import signal
 import stat
+import subprocess
 import sys
 import tempfile
 import threading
@@ -23,7 +24,7 @@ from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher.process_tree import descendants_of
 from mesos_actor.isolation.pipeline.records import ExecContexts
-from mesos_actor.isolation.privacy import plan, secret_files
+from mesos_actor.isolation.privacy import plan, probe, secret_files
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import (
@@ -37,6 +38,7 @@ from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretU
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.cluster.command_line.hiding import can_hide
 from tests.isolation.images.image_files import archive, link, member, write_layout
+from tests.isolation.privacy.colleagues import check_colleagues_are_apart
 from tests.isolation.privacy.privacy_bench import Bench
 
 BUSYBOX = Path("/usr/bin/busybox")
@@ -54,7 +56,8 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bench]:
         made.do(made.port.close)
         made.loop.close()
         for thread in set(threading.enumerate()) - earlier:
-            if not thread.daemon:  # `close` does not wait for a running cleanup, which writes in the directory
+            # `close` does not wait for a running cleanup, which writes in the directory. The pool `streams` stays.
+            if not thread.daemon and not thread.name.startswith("streams"):
                 thread.join()
         if launcher:
             with contextlib.suppress(ProcessLookupError):  # it ends by itself once nothing runs
@@ -63,18 +66,68 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bench]:
 
 
 @pytest.mark.parametrize("container", [None, ContainerSpec()])
+@pytest.mark.parametrize("user", ["", "nobody"] if os.geteuid() == 0 else [""])
 def test_a_task_has_its_sandbox_and_secrets_and_nothing_else_of_the_agent(
-    bench: Bench, container: ContainerSpec | None
+    bench: Bench, user: str, container: ContainerSpec | None
 ) -> None:
     script = (
         f"cat $MESOS_ACTOR_SECRETS/db {bench.keys}/key; ls .. ../../.. $MESOS_ACTOR_SECRETS/.. | grep -v :; echo >made"
     )
-    first, second = bench.launch("true"), bench.launch(script, container)
+    first, second = bench.launch("true"), bench.launch(script, container, user)
 
-    assert sorted(bench.output(second).split()) == ["c2", "c2", "sandboxes", "swordfish"]
+    own_home = ["homes"] if user else []
+    assert sorted(bench.output(second).split()) == ["c2", "c2", *own_home, "sandboxes", "swordfish"]
     assert (bench.work_dir / "sandboxes" / "f" / second / "made").exists()
     bench.send(ForgetContainer(second))
     assert [path.name for path in (bench.work_dir / "secrets").iterdir()] == [first]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.parametrize("means", ["user namespace", "pid namespace", "Landlock"])
+def test_a_task_finds_nothing_of_a_colleagues_task(bench: Bench, monkeypatch: pytest.MonkeyPatch, means: str) -> None:
+    if means != "user namespace":
+        monkeypatch.setattr(plan, "can_mirror_ids", lambda: False)
+    if means == "Landlock":
+        monkeypatch.setattr(plan, "_may_replace_proc", lambda: False)
+
+    check_colleagues_are_apart(bench, sees_processes=means != "Landlock")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_a_tasks_user_namespace_shows_the_hosts_owners_and_gives_no_rights(bench: Bench) -> None:
+    (closed := bench.work_dir.with_name("closed")).mkdir(0o700)
+    script = "id -un; stat -c %U /etc/passwd; grep -E '^Cap(Prm|Eff|Amb)' /proc/self/status | cut -f2 | sort -u"
+    assert bench.output(bench.launch(script, None, "nobody")).split() == ["nobody", "root", "0" * 16]
+
+    # The launcher's child enters this directory after it has joined the namespace.
+    refused = start(bench, "refused", Command(("true",), user="nobody", cwd=str(closed)))
+    assert "Permission denied" in bench.expect(ContainerFailed, refused).text
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_a_login_of_the_tasks_user_cannot_join_its_namespace_and_become_root(bench: Bench) -> None:
+    name = bench.launch("echo ready; exec sleep 100", None, "nobody")
+    pid = bench.expect(ContainerStarted, name).pid
+    bench.wait_for_file(bench.work_dir / "sandboxes" / "f" / name / "stdout", "ready")
+
+    with closed_after(os.open(f"/proc/{pid}/ns/user", os.O_RDONLY)) as namespace:  # a task could pass this on
+        join = ("nsenter", f"--user=/proc/self/fd/{namespace}", "true")
+        as_login = subprocess.run(join, user="nobody", pass_fds=[namespace], capture_output=True, check=False)
+        as_root = subprocess.run(join, pass_fds=[namespace], check=False)
+    os.kill(pid, signal.SIGKILL)
+
+    assert as_root.returncode == 0
+    assert b"Operation not permitted" in as_login.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_the_agent_notices_a_host_that_allows_no_user_namespace_with_all_ids() -> None:
+    ask = (sys.executable, "-c", f"from {probe.__name__} import can_mirror_ids; print(can_mirror_ids())")
+
+    assert probe.can_mirror_ids()
+    assert subprocess.check_output(("unshare", "--map-root-user", *ask)) == b"False\n"
 
 
 def test_a_secret_is_also_in_its_variable_and_file_but_on_no_disk(bench: Bench) -> None:

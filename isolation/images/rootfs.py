@@ -59,6 +59,8 @@ class RootfsPlan(msgspec.Struct, frozen=True):
         for number, layer in enumerate(self.layers):
             if layer.unpacked.opaque and sign not in layer.unpacked.opaque_xattrs:
                 return CopyReason(f"the work directory's file system did not keep the attribute {sign}")
+            if number and "" in layer.unpacked.opaque:  # overlayfs ignores that mark on a layer's root
+                return CopyReason("a layer removes all files of the layers below it")
             if layer.unpacked.lower_links:
                 return CopyReason("a layer has a hard link to a file of another", layer.unpacked.lower_links[0][0])
             for path in layer.unpacked.hiding:

@@ -383,3 +383,12 @@ def test_no_link_leads_a_volume_over_the_kernels_files(machine: RootBench, tmp_p
     spec = ContainerSpec(image, volumes=(Volume(str(machine.files / "data"), "/data"),))
 
     assert f"a link leads a volume or the sandbox to {path}" in machine.refused(spec)
+
+
+def test_a_layer_that_empties_the_root_hides_the_links_below(machine: RootBench, tmp_path: Path) -> None:
+    """The agent must check the same root that the launcher mounts."""
+    below = archive(member("elsewhere"), link("proc", "/elsewhere"))
+    layers = [below, archive(member(".wh..wh..opq", b"")), machine.base]
+    spec = ContainerSpec(f"oci:{write_layout(tmp_path / 'image', layers, packed=False)}")
+
+    assert machine.said("test -e /elsewhere || echo gone", spec) == "gone\n"

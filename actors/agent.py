@@ -54,6 +54,7 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from ..protocol.ids import Address, ContainerId, Node, address
+from ..protocol.job_keys import LIMITED_PRINCIPAL
 from ..protocol.known_masters import KnownMasters
 from ..protocol.location import copied
 from ..protocol.messages.agents import (
@@ -92,7 +93,7 @@ from .agent_parts.agent_access import ACCESS_KEY, CLIENTS_KEY, AgentAccess, Agen
 from .agent_parts.agent_resources import RESOURCES_KEY, AgentResources, VolumeSizes
 from .agent_parts.arrays import delete_ended
 from .agent_parts.checks import Checks
-from .agent_parts.client_requests import SANDBOX, ClientRequests
+from .agent_parts.client_requests import SANDBOX, ClientRequests, resolve_limited
 from .agent_parts.configuration import Configuration
 from .agent_parts.disk_pressure import DiskPressure
 from .agent_parts.exec_sessions import ExecSessions
@@ -243,6 +244,8 @@ class Agent(Actor):
         )
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        if ctx.principal.startswith(LIMITED_PRINCIPAL):
+            ctx.principal = resolve_limited(self.workload, ctx.principal, message)
         self._parts.on_message(ctx, sender, message)
 
     def on_timer(self, ctx: Context, name: str) -> None:

@@ -54,6 +54,7 @@ from ..protocol.ids import (
     TaskId,
     role_error,
 )
+from ..protocol.labels import PREEMPTIBLE_LABEL, PRIORITY_LABEL
 from ..protocol.messages.containers import FileData, PullImage, SampleJob
 from ..protocol.messages.hosts import HANDLES_DRAINS, InverseOffer
 from ..protocol.messages.jobs import SubmitJob
@@ -86,7 +87,7 @@ from ..protocol.messages.values import (
     Uri,
     VolumeMount,
 )
-from ..protocol.priorities import PREEMPTIBLE_LABEL, PRIORITY_LABEL, REVOCABLE_LABEL, priority_error
+from ..protocol.priorities import REVOCABLE_LABEL, priority_error
 from ..protocol.resources.bundle import Resources
 from ..protocol.resources.operations import ResourceOperation
 from ..protocol.task_state import TaskState

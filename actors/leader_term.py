@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from ..protocol.errors import InternalError
 from ..protocol.ids import Address, Node
+from ..protocol.job_keys import LIMITED_PRINCIPAL
 from ..protocol.messages.base import Message
 from ..protocol.messages.registry import AppendAudit, FrameworkRecord, Leading, ProposalRefused
 from ..protocol.messages.scheduler import Refused
@@ -21,7 +22,7 @@ from .access.invitations import Invitations
 from .access.job_keys import JobKeys
 from .access.logins import Logins
 from .access.secrets import Secrets
-from .actor import Actor, Context
+from .actor import SECOND_US, Actor, Context
 from .inspection.journal_writer import JournalWriter
 from .leader_state.consistency import contradictions
 from .leader_state.registry_client import COLLECT_INTERVAL_US, PendingRequest, RegistryClient
@@ -238,6 +239,8 @@ class LeaderTerm:
         # One process hosts the schedulers of many jobs, and each must have only the rights of its job's owner.
         if ctx.principal.startswith(SCHEDULERS_PRINCIPAL):
             self.authorizer.dispatch_as_owner(ctx, sender, message)
+        elif ctx.principal.startswith(LIMITED_PRINCIPAL):
+            self.authorizer.dispatch_limited(ctx, sender, message)
         else:
             self.composition.on_message(ctx, sender, message)
 
@@ -253,6 +256,11 @@ class LeaderTerm:
 
     def on_timer(self, ctx: Context, name: str) -> None:
         self.tables.timers.fired(name)
+        failures = self.cluster.failures
+        if failures.timers and failures.is_paused(name.partition(":")[0], ctx.now_us, self.cluster.frameworks):
+            self.tables.timers.arm(ctx, name, SECOND_US)
+            return
+
         self.composition.on_timer(ctx, name)
         if self.cluster.changed_frameworks:
             self._announce_frameworks(ctx)
@@ -286,7 +294,8 @@ class LeaderTerm:
                 raise InternalError(f"agent {agent_id} is away, and nobody waits for it")
 
         for framework_id, framework in self.cluster.frameworks.items():
-            if framework_id in self.cluster.orphans:  # it stays until somebody ends it
+            # These stay until somebody ends them.
+            if framework_id in self.cluster.orphans or framework_id in self.cluster.failures.suspended:
                 continue
             is_being_written = self.registry.pending.about(("framework", framework_id)) is not None
             is_awaited = is_being_written or self.tables.timers.is_armed(f"failover:{framework_id}")

@@ -40,6 +40,7 @@ No task stops. The next leader, or this master after its restart, loads the regi
 Each agent registers again and lists its tasks, and only then are its resources offered. An agent that stays away is
 marked unreachable. Frameworks subscribe again, drop their offers, and reconcile to learn which launches have arrived.
 Agents repeat the updates that were not acknowledged. Losing an election takes the same path, so a crash needs no other.
+If the leader's own code fails again and again on one job, the next term leaves that job out (leader_state/failures.py).
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ from ..protocol.messages.access import OrderServed
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import Leader, WhoLeads
 from ..protocol.messages.containers import ReportCondition
-from ..protocol.messages.registry import Followers, Following, Leading, ProposalRefused
+from ..protocol.messages.registry import Followers, Following, FrameworkRecord, Leading, ProposalRefused
 from ..protocol.messages.reload import ApplySettings, KeysChanged
 from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import LOCAL, id_key
@@ -67,6 +68,7 @@ from .actor import SECOND_US, Actor, Context, handles
 from .composition import Composition, marked
 from .leader_state.change_log import ChangeLog
 from .leader_state.cluster_state import ClusterState
+from .leader_state.failures import find_job
 from .leader_state.master_process import MasterProcess
 from .leader_state.offer_table import OfferTable
 from .leader_state.registry_client import REGISTRY
@@ -98,6 +100,7 @@ class _Loading:
         self.ctx = dataclasses.replace(ctx, effects=[])
         self.deferred: deque[tuple[Address, Message]] = deque(maxlen=MAX_DEFERRED)
         """News from this process that the term must not miss."""
+        self.records = message.records
         self._steps = term.load(self.ctx, message)
 
     def proceed(self, now_us: int) -> bool:
@@ -183,7 +186,8 @@ class Master(Actor):
         self._ask_registry(ctx)
 
     def _ask_registry(self, ctx: Context) -> None:
-        ctx.send(REGISTRY, WhoLeads())
+        if ctx.now_us >= self.process.failures.resume_us:
+            ctx.send(REGISTRY, WhoLeads())
         self._ask_later(ctx)
 
     def _ask_later(self, ctx: Context) -> None:
@@ -209,7 +213,15 @@ class Master(Actor):
         self._load(ctx, self._loading)
 
     def _load(self, ctx: Context, loading: _Loading) -> None:
-        if not loading.proceed(ctx.now_us):
+        try:
+            is_loaded = loading.proceed(ctx.now_us)
+        except Exception as error:
+            jobs = (record for record in loading.records if isinstance(record, FrameworkRecord))
+            live = {job.framework_id for job in jobs if not job.removed}
+            self.process.failures.record(ctx.now_us, error, "loading the registry", find_job(error, live))
+            raise
+
+        if not is_loaded:
             self.replies.leader = Address("")  # peers pause before they ask again
             ctx.set_timer(LOAD_TIMER, LOAD_PAUSE_US)
             return
@@ -296,8 +308,12 @@ class Master(Actor):
             self._loading.deferred.append((sender, message))
         elif type(message) not in self._leaders_messages:
             super().on_message(ctx, sender, message)
-        elif self.leadership is not None:
-            self.leadership.on_message(ctx, sender, message)
+        elif (term := self.leadership) is not None:
+            try:
+                term.on_message(ctx, sender, message)
+            except Exception as error:
+                self._record_failure(ctx, term, error, f"handling {type(message).__name__}")
+                raise
         elif sender != REGISTRY:  # its late answers to an ended term need no refusal
             self.replies.refuse(ctx, sender, message, "not-leading", "This master does not lead")
 
@@ -309,8 +325,16 @@ class Master(Actor):
         elif name == LOAD_TIMER:
             if self._loading is not None:
                 self._load(ctx, self._loading)
-        elif self.leadership is not None:
-            self.leadership.on_timer(ctx, name)
+        elif (term := self.leadership) is not None:
+            try:
+                term.on_timer(ctx, name)
+            except Exception as error:
+                kind = name.partition(":")[0]
+                self._record_failure(ctx, term, error, f"the timer {kind!r}", kind)
+                raise
+
+    def _record_failure(self, ctx: Context, term: LeaderTerm, error: Exception, step: str, timer: str = "") -> None:
+        self.process.failures.record(ctx.now_us, error, step, find_job(error, term.cluster.frameworks), timer)
 
     def on_link_lost(self, ctx: Context, node: Node) -> None:
         if self.leadership is not None:

@@ -5,6 +5,9 @@
     access.sees_all(principal)                     if so, no answer needs filtering
     access.has(principal, "hosts")                 does it have this right?
 
+A task's Unix users and network come from the rules of its role, and not from those of its owner's other teams.
+A principal may also be a job's credential that is limited to one role (job_keys.py).
+
 Holders of the cluster's key may do everything. docs/operate/teams.md describes the table for operators.
 """
 
@@ -18,6 +21,7 @@ import msgspec
 
 from .fair_bounds import is_full_for
 from .ids import Principal, Role
+from .job_keys import acting_in, is_within, owner_of, split_limited
 from .messages.access import AccessRule, AccessTable
 from .messages.values import Command, FrameworkInfo, Task
 from .ownership import TRUSTED, may_act_for
@@ -85,8 +89,7 @@ class Access:
         listed = {name: Grant(*(_union(own, field) for field in Grant._fields)) for name, own in rules.items()}
         self._grants = {name: _with_own_user(name, grant) for name, grant in listed.items()}
         self._listed_as_users = frozenset(name for name, grant in listed.items() if name in grant.users)
-        self._networks = {name: next((rule.network for rule in own if rule.network), "") for name, own in rules.items()}
-        self._segments = {name: next((rule.segment for rule in own if rule.segment), "") for name, own in rules.items()}
+        self._rules = rules
         tops = {name: [role.partition("/")[0] for role in grant.roles] for name, grant in self._grants.items()}
         firsts = ((name, next((role for role in own if role != DEFAULT_ROLE), "")) for name, own in tops.items())
         self._teams = {name: GROUP_PREFIX + role for name, role in firsts if role and name not in TRUSTED}
@@ -101,7 +104,8 @@ class Access:
     def team_of(self, principal: str) -> str:
         """Return the principal's team: `@ROLE`, with its first top-level role other than `*`. Without one, the
         principal itself."""
-        return self._teams.get(principal, principal)
+        person = owner_of(principal)
+        return self._teams.get(person, person)
 
     def teammates(self, principal: str) -> Sequence[Principal]:
         """The principals with the same `team_of`, including `principal`. They share the limits for each principal."""
@@ -128,7 +132,34 @@ class Access:
 
     def grant(self, principal: str) -> Grant:
         """The users, roles and rights that the table gives `principal`."""
-        return self._grants.get(principal, NOTHING)
+        grant = self._grants.get(principal)
+        if grant is not None:
+            return grant
+
+        owner, role = split_limited(principal)
+        if role and self.may_use_role(owner, role):
+            return Grant(self.users_of(owner, role), (role,))
+        return NOTHING
+
+    def _rules_in(self, principal: str, role: str) -> list[AccessRule]:
+        """The rules for the principal's work in `role`: all but those of teams that lack the role. No team is left out
+        for the shared role `*`, for an empty `role`, or for a role that the rules do not list."""
+        rules = self._rules.get(principal, [])
+        if role == DEFAULT_ROLE or not any(is_within(role, rule.roles) for rule in rules):
+            return rules
+        return [rule for rule in rules if not (is_group(rule) and rule.roles) or is_within(role, rule.roles)]
+
+    def users_of(self, principal: str, role: str = "") -> tuple[str, ...]:
+        """The Unix users of the principal's tasks in `role`, the default first. An empty `role` means any role."""
+        if not role or len(self._rules.get(principal, ())) <= 1:
+            return self.grant(principal).users
+        return _with_own_user(principal, Grant(_union(self._rules_in(principal, role), "users"))).users
+
+    def is_limited(self, owner: str, role: str) -> bool:
+        """Whether a credential for `role` may do less than its `owner`, who has other roles, or rights."""
+        grant = self.grant(owner)
+        has_other_roles = not all(is_within(own, (role,)) for own in grant.roles)
+        return self.enforced and (has_other_roles or bool(grant.rights))
 
     def has(self, principal: str, right: str) -> bool:
         """Whether `principal` has `right`, a key of RIGHTS. Without a table only the cluster's key has rights."""
@@ -139,17 +170,21 @@ class Access:
         """Whether `principal` may use `role`. A rule's role includes the roles below it."""
         return not self.enforced or self.has(principal, "all") or self._covers(principal, role)
 
-    def may_run_as(self, principal: str, user: str) -> bool:
-        """Whether the tasks of `principal` may run as the Unix user `user`; empty: as its default user."""
+    def may_run_as(self, principal: str, user: str, role: str = "") -> bool:
+        """Whether the tasks of `principal` in `role` may run as the Unix user `user`; empty: as its default user."""
         if not self.enforced or principal in TRUSTED:
             return True
-        users = self.grant(principal).users
+        users = self.users_of(principal, role)
         return user in users if user else bool(users)
+
+    def may_be_root(self, principal: str) -> bool:
+        """Whether some tasks of `principal` may run as root, or as whoever runs an agent."""
+        return any(self.may_run_as(principal, user) for user in ("root", "0", AGENT_USER))
 
     def users_in_role(self, role: str) -> tuple[str, ...]:
         """The Unix users, other than the agent's own, that the table gives to the members of `role`."""
-        grants = (grant for principal, grant in self._grants.items() if self._covers(principal, role))
-        return tuple(sorted({user for grant in grants for user in grant.users} - {AGENT_USER}))
+        members = (principal for principal in self._grants if self._covers(principal, role))
+        return tuple(sorted({user for member in members for user in self.users_of(member, role)} - {AGENT_USER}))
 
     def needs_personal_account(self, principal: str, user: str) -> bool:
         """Whether nothing but `:own` could let `principal` run as `user`. Only a host knows what kind of account has
@@ -169,23 +204,26 @@ class Access:
         """Return `role`, or the principal's default in place of `*`."""
         return self.default_role(principal) if role == DEFAULT_ROLE else role
 
-    def default_user(self, principal: str) -> str:
+    def default_user(self, principal: str, role: str = "") -> str:
         """The Unix user of the principal's tasks that name none; empty: the agent's own."""
-        return next(("" if user == AGENT_USER else user for user in self.grant(principal).users), "")
+        return next(("" if user == AGENT_USER else user for user in self.users_of(principal, role)), "")
 
-    def is_kept_off_host_network(self, principal: str) -> bool:
+    def is_kept_off_host_network(self, principal: str, role: str = "") -> bool:
         """Whether the principal's tasks get the network `bridge` where they ask for the host's."""
-        return self._networks.get(principal) == BRIDGE
+        networks = (rule.network for rule in self._rules_in(principal, role) if rule.network)
+        return next(networks, "") == BRIDGE
 
-    def segment_of(self, principal: str) -> int:
+    def segment_of(self, principal: str, role: str = "") -> int:
         """The network segment of the principal's tasks; 0 if their published ports are open to all teams."""
-        return SEGMENTS.get(self._segments.get(principal, ""), 0)
+        segments = (rule.segment for rule in self._rules_in(principal, role) if rule.segment)
+        return SEGMENTS.get(next(segments, ""), 0)
 
     def owned_by(self, owner: Principal, info: FrameworkInfo) -> FrameworkInfo:
         """The info of a new framework of `owner`, with the owner's default user and role unless it names them."""
         if names_no_role(info):
             info = msgspec.structs.replace(info, roles=(self.default_role(owner),))
-        return msgspec.structs.replace(info, principal=owner, user=info.user or self.default_user(owner))
+        user = info.user or self.default_user(owner, first_role(info))
+        return msgspec.structs.replace(info, principal=owner, user=user)
 
     def sees_all(self, principal: str) -> bool:
         """Whether `principal` may see every framework and role."""
@@ -193,6 +231,7 @@ class Access:
 
     def may_see(self, principal: str, framework: FrameworkInfo) -> bool:
         """Whether `principal` may see a framework, and its tasks, offers, labels, events and usage."""
+        principal = acting_in(principal, framework.roles)
         return self.sees_all(principal) or self._is_in_team(principal, framework)
 
     def may_see_role(self, principal: str, role: str) -> bool:
@@ -203,10 +242,12 @@ class Access:
 
     def may_read(self, principal: str, framework: FrameworkInfo) -> bool:
         """Whether `principal` may read the specification of a job."""
+        principal = acting_in(principal, framework.roles)
         return self._is_in_team(principal, framework) or self.may(principal, "exec", framework)
 
     def may_read_sandboxes(self, principal: str, framework: FrameworkInfo) -> bool:
         """Like `may_read`, but an owner that has lost a role may not: sandboxes hold the role's data and secrets."""
+        principal = acting_in(principal, framework.roles)
         if principal == framework.principal and self.lost_role_error(principal, framework.roles):
             return self.has(principal, "exec") and self.sees_all(principal)
         return self.may_read(principal, framework)
@@ -217,6 +258,7 @@ class Access:
 
     def may(self, principal: str, right: str, framework: FrameworkInfo) -> bool:
         """Whether `principal` may use `right` (`kill` or `exec`) on a framework. Its owner always may."""
+        principal = acting_in(principal, framework.roles)
         if may_act_for(framework.principal, Principal(principal)):
             return True
         return self.has(principal, right) and self.may_see(principal, framework)
@@ -244,7 +286,7 @@ class Access:
         return {_team_of_one(principal), *top_roles}
 
     def _covers(self, principal: str, role: str) -> bool:
-        return any(role == own or role.startswith(f"{own}/") for own in self.grant(principal).roles)
+        return is_within(role, self.grant(principal).roles)
 
     def _is_in_team(self, principal: str, framework: FrameworkInfo) -> bool:
         """Whether the principal owns the framework or has all its roles. The shared role `*` does not count."""
@@ -275,14 +317,14 @@ class Access:
 
     def framework_error(self, principal: str, info: FrameworkInfo) -> str | None:
         """Why `principal` may not create this framework, or None."""
-        return self.roles_error(principal, info.roles) or self.user_error(principal, info.user)
+        return self.roles_error(principal, info.roles) or self.user_error(principal, info.user, first_role(info))
 
     def launch_error(self, framework: FrameworkInfo, role: str, task: Task, pids_limit: int = 0) -> str | None:
         """Why the framework's owner may not launch this task in `role`, or None. An agent passes its
         `container_pids_limit` as `pids_limit`."""
         owner = framework.principal
         user = command_of(task).user or framework.user or AGENT_USER
-        problem = self.roles_error(owner, (role,)) or self.user_error(owner, user)
+        problem = self.roles_error(owner, (role,)) or self.user_error(owner, user, role)
         if problem or not self.enforced or self.has(owner, "all"):
             return problem
         problem = team_limits_error(task, pids_limit)
@@ -290,12 +332,19 @@ class Access:
             problem = f"port {unlisted[0]} is not among its resources; ask the operator to add it to the hosts' ports"
         return problem and f"User '{owner}' needs the right 'all' for this task: {problem}"
 
-    def user_error(self, principal: str, user: str) -> str | None:
-        """Why the tasks of `principal` may not run as `user`, or None."""
-        if self.may_run_as(principal, user):
+    def user_error(self, principal: str, user: str, role: str = "") -> str | None:
+        """Why the tasks of `principal` in `role` may not run as `user`, or None."""
+        if self.may_run_as(principal, user, role):
             return None
         what = {"": "run tasks", AGENT_USER: "run tasks as the agent's user"}.get(user, f"run tasks as {user!r}")
-        return _refusal(principal, what, "user", self.grant(principal).users)
+        if self.may_run_as(principal, user):
+            what += f" in the role {role!r}"
+        return _refusal(principal, what, "user", self.users_of(principal, role))
+
+
+def first_role(info: FrameworkInfo) -> str:
+    """The role that decides a framework's default Unix user; empty if it has no role."""
+    return next(iter(info.roles), "")
 
 
 def names_no_role(info: FrameworkInfo) -> bool:
@@ -335,6 +384,10 @@ def _union(rules: Iterable[AccessRule], field: str) -> tuple[str, ...]:
 
 
 def _refusal(principal: str, what: str, field: str, allowed: tuple[str, ...]) -> str:
+    owner, role = split_limited(principal)
+    if role is not None:
+        return f"This job's credential may not {what}: it has only the job's role; use a key of '{owner}' instead"
+
     fix = (
         f"set the {field} to one of: {', '.join(allowed)}" if allowed else f"ask an operator to give the user a {field}"
     )

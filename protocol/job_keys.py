@@ -1,10 +1,22 @@
-"""What a job's key, which a task gets with `Command.credential`, may do in the name of the job's owner."""
+"""What a job's key, which a task gets with `Command.credential`, may do in the name of the job's owner.
+
+Whoever shares the task's Unix user may get at the key, so the key must give nothing beyond the job's role:
+
+    job:ann/ads     the principal of its connections, and of its messages that are not DELEGATED; it has no rights
+    /job/ann/ads    the **limited** principal of the other messages; it has the role `ads`, and owns nothing
+    ann             what a master or an agent makes of that, for a message that concerns only `ads` and the roles below
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
+
 from .ids import Principal
 from .messages.base import Message
-from .ownership import JOB_PRINCIPAL
+from .ownership import JOB_PRINCIPAL, TRUSTED
+
+LIMITED_PRINCIPAL = "/job/"
+"""No key file can have such a name."""
 
 SECRET_PREFIX = "credential/"
 """Marks the credential's files among the secrets of a launch. No user's secret has a slash in its name."""
@@ -26,6 +38,49 @@ DELEGATED = frozenset(
 """The messages that run and follow work, by class name. None is an operator's order, a master's or an agent's."""
 
 
+def key_principal(user: str, roles: Sequence[str]) -> Principal:
+    """Return the principal of a job's key, from its record's `user` and the job's roles. The tasks of a framework with
+    several roles share one key, which therefore gets none of these roles."""
+    return Principal(f"{user}/{roles[0] if len(roles) == 1 else ''}")
+
+
+def account_of(principal: Principal) -> Principal:
+    """Return whose bounds a connection counts towards. A member can invent roles, and must not get more that way."""
+    return Principal(principal.partition("/")[0]) if principal.startswith(JOB_PRINCIPAL) else principal
+
+
 def acting_as(principal: Principal, message: Message) -> Principal:
-    """Return who counts as the sender of a message from a job's key: the owner, or the key, which has no rights."""
-    return Principal(principal.removeprefix(JOB_PRINCIPAL)) if type(message).__name__ in DELEGATED else principal
+    """Return who counts as the sender of a message from a job's key. A leader of the previous release names no role."""
+    if type(message).__name__ not in DELEGATED:
+        return account_of(principal)
+
+    name = principal.removeprefix(JOB_PRINCIPAL)
+    owner, has_role, _ = name.partition("/")
+    return Principal(LIMITED_PRINCIPAL + name if has_role and owner not in TRUSTED else owner)
+
+
+def split_limited(principal: str) -> tuple[Principal, str | None]:
+    """Return the owner and the role of a limited principal; for any other principal, itself and None."""
+    if not principal.startswith(LIMITED_PRINCIPAL):
+        return Principal(principal), None
+    owner, _, role = principal.removeprefix(LIMITED_PRINCIPAL).partition("/")
+    return Principal(owner), role
+
+
+def owner_of(principal: str) -> Principal:
+    """Return the person behind a principal, for names and bounds. Rights must not be taken from the result."""
+    owner, _ = split_limited(principal)
+    return owner
+
+
+def acting_in(principal: str, roles: Sequence[str]) -> Principal:
+    """Return the owner of a limited principal if its role includes all of `roles`; otherwise `principal`."""
+    owner, own = split_limited(principal)
+    if own and roles and all(is_within(role, (own,)) for role in roles):
+        return owner
+    return Principal(principal)
+
+
+def is_within(role: str, roles: Iterable[str]) -> bool:
+    """Whether `role` is one of `roles`, or below one."""
+    return any(role == own or role.startswith(f"{own}/") for own in roles)

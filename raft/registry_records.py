@@ -13,6 +13,7 @@ import msgspec
 
 from ..protocol.access import Access
 from ..protocol.ids import AgentId, FrameworkId, OperationId, Principal, Role, id_number
+from ..protocol.job_keys import key_principal
 from ..protocol.keys import principal_of
 from ..protocol.messages.access import Teams
 from ..protocol.messages.base import Record
@@ -205,6 +206,9 @@ class RegistryState:
             self.has_withdrawn_keys = True
         elif isinstance(record, KeyRecord | InvitationRecord):
             principal = principal_of(record)
+            if isinstance(record, KeyRecord) and record.framework_id:
+                job = self.frameworks.get(FrameworkId(record.framework_id))
+                principal = key_principal(principal, () if job is None else job.info.roles)
             self.has_withdrawn_keys |= self.principals.get(record.public.encode(), principal) != principal
             self.principals[record.public.encode()] = principal
         elif isinstance(record, FrameworkRecord):

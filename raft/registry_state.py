@@ -13,6 +13,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from ..protocol import audit, passed_variables
+from ..protocol.access import first_role
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import AgentId, OperationId, Principal, agent_id, framework_id, id_number
 from ..protocol.keys import key_id
@@ -498,8 +499,11 @@ def _transfer_job(state: RegistryState, _cluster: ClusterRecord, command: Transf
     if not state.access.may_take_over(owner, record.info):
         return NotApplied("unauthorized", text)
 
-    user = record.info.user if state.access.may_run_as(owner, record.info.user) else ""
-    info = state.access.owned_by(owner, replace(record.info, user=user))
+    role = first_role(record.info) if command.takes_user_of_role else ""
+    user = record.info.user
+    if not (user and state.access.may_run_as(owner, user, role)):
+        user = state.access.default_user(owner, role)
+    info = replace(record.info, principal=owner, user=user)
     # The former owner chose the operation id, and the new one may use the same.
     changed = replace(record, info=info, operation_id=OperationId(""))
     problem = _bound_error(state, changed, command)

@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from ..protocol.job_keys import account_of
 from .descriptors import reserved
 from .handshakes import Handshakes
 from .zmq_links import SENDS_TOO_MUCH, Connection, TransportState
@@ -150,4 +151,4 @@ class BufferGuard:
                 arrived_bytes = received_bytes(descriptor, self._relayed_bytes)
                 # Framing is counted generously, which must not add up to a credit. 0: it could not be measured.
                 connection.read_bytes = min(connection.read_bytes, arrived_bytes or connection.read_bytes)
-                yield Buffered(connection.principal, descriptor, arrived_bytes - connection.read_bytes)
+                yield Buffered(account_of(connection.principal), descriptor, arrived_bytes - connection.read_bytes)

@@ -28,6 +28,7 @@ import zmq
 
 from ..protocol.errors import ConfigError, LocalError, MesosActorError, SecurityError
 from ..protocol.ids import Address, ContainerId, Node, Principal, address
+from ..protocol.job_keys import account_of
 from ..protocol.messages.base import Message
 from ..protocol.messages.questions import Refused
 from ..protocol.ownership import (
@@ -683,7 +684,7 @@ class ZmqTransport:
             self._end_link(link, "replaced")  # the peer was started again, or opened a new epoch
             link = self._links.get(node)  # the link-loss callback may have dialled the node again
         if link is None:
-            account = node if is_trusted(connection.principal) else connection.principal
+            account = node if is_trusted(connection.principal) else account_of(connection.principal)
             if self._receiver.unreported.get(node, account) != account:
                 return "claimed"  # our actors have not yet seen the previous owner's link end
             link = self._links[node] = PeerLink(node, self.node, account, connection.born_us)

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from msgspec import Struct, field
 
 from ..protocol.ids import Node, Principal
+from ..protocol.job_keys import account_of
 from ..protocol.messages.base import Message
 from ..protocol.messages.questions import Refused
 from .codec import Batch
@@ -111,7 +112,7 @@ class Connections:
     def add(self, connection: Connection) -> None:
         self._by_routing_id[connection.routing_id] = connection
         self._by_descriptor[connection.descriptor] = connection
-        self._of_principal[connection.principal] += 1
+        self._of_principal[account_of(connection.principal)] += 1
         self.client_count += connection.is_client
 
     def by_descriptor(self) -> dict[int, Connection]:
@@ -120,7 +121,7 @@ class Connections:
 
     def count(self, principal: Principal) -> int:
         """The number of the principal's connections."""
-        return self._of_principal[principal]
+        return self._of_principal[account_of(principal)]
 
     def has(self, connection: Connection) -> bool:
         """Whether the connection still owns its descriptor, according to the events so far."""
@@ -146,10 +147,10 @@ class Connections:
         closed, self._closing = self._closing, []
         for connection in closed:
             if self._by_routing_id.pop(connection.routing_id, None) is not None:
-                self._of_principal[connection.principal] -= 1
+                self._of_principal[account_of(connection.principal)] -= 1
                 self.client_count -= connection.is_client
-                if not self._of_principal[connection.principal]:
-                    del self._of_principal[connection.principal]
+                if not self._of_principal[account_of(connection.principal)]:
+                    del self._of_principal[account_of(connection.principal)]
             if self._by_descriptor.get(connection.descriptor) is connection:
                 del self._by_descriptor[connection.descriptor]
         return closed

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 
 import zmq
 
+from ..protocol.job_keys import account_of
 from ..protocol.ownership import EXECUTOR_PRINCIPAL
 from .zmq_links import DOES_NOT_READ, Connection, PeerLink, TransportState, monotonic_us
 from .zmq_sockets import MORE, NO_WAIT, Dialled, is_readable
@@ -139,7 +140,9 @@ class Sender:
         for link in sizes_bytes:
             if link.route is not None and link.route.is_client:
                 is_executor = link.route.principal.startswith(EXECUTOR_PRINCIPAL)
-                unread.setdefault(EXECUTOR_PRINCIPAL if is_executor else link.route.principal, []).append(link)
+                unread.setdefault(EXECUTOR_PRINCIPAL if is_executor else account_of(link.route.principal), []).append(
+                    link
+                )
         for account, links in unread.items():
             waiting_bytes = sum(sizes_bytes[link] for link in links)
             limit_bytes = max_bytes * (EXECUTORS_FACTOR if account == EXECUTOR_PRINCIPAL else 1)

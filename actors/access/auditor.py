@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from ...protocol.access import NOTHING
 from ...protocol.audit import CONTAINER_ENTRY_VERBS, OK, shortened
 from ...protocol.ids import Address, Node, OperationId
+from ...protocol.job_keys import owner_of
 from ...protocol.messages.access import AuditLine, ContainersEntered, OrderServed
 from ...protocol.messages.base import Message
 from ...protocol.messages.registry import AppendAudit, AuditRecord, Committed, ProposalRefused
@@ -68,7 +69,8 @@ class Auditor(TermPart):
         """Add the line of an order, unless it is the retry of an unanswered one. `urgent`: propose the line even while
         an earlier write is in flight, so that an order that does not change the registry is soon on record."""
         key = (sender, getattr(order, "operation_id", OperationId("")))
-        principal = "executor" if ctx.principal.startswith("executor:") else ctx.principal  # they are countless
+        # Executors are countless, so they share one name.
+        principal = "executor" if ctx.principal.startswith("executor:") else owner_of(ctx.principal)
         known = self.open.get(key)
         digest = hashlib.blake2b(text.encode(errors="backslashreplace")).digest()
         if known is not None and known[0] == digest:

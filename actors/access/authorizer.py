@@ -5,19 +5,23 @@ from __future__ import annotations
 from typing import get_args
 
 import msgspec
+from msgspec.structs import replace
 
 from ...protocol import instructions
+from ...protocol.access import DEFAULT_ROLE, names_no_role
 from ...protocol.audit import MAX_ITEMS, order_text, teams_text
-from ...protocol.ids import Address, Principal, node_of
-from ...protocol.messages.access import ApplyTeams, ChangeAccess
+from ...protocol.ids import Address, FrameworkId, Principal, Role, node_of
+from ...protocol.job_keys import acting_in, split_limited
+from ...protocol.messages.access import ApplyTeams, ChangeAccess, PutSecret
 from ...protocol.messages.agents import RegisterAgent, RegistrationPart
 from ...protocol.messages.base import Message
-from ...protocol.messages.clients import Instruct, OnBehalf
+from ...protocol.messages.clients import Instruct, KillByOperator, OnBehalf, ResolveImage
+from ...protocol.messages.containers import ListFiles, ReadFile, SendWorkdir
 from ...protocol.messages.jobs import PollJobs, ReportWait, SubmitJob
 from ...protocol.messages.page import AskOnBehalf
 from ...protocol.messages.registry import AccessRecord, Committed, SetAccess
 from ...protocol.messages.scheduler import Subscribe, Teardown
-from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
+from ...protocol.ownership import AGENT_PRINCIPAL, JOB_PRINCIPAL, TRUSTED, may_act_for
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
@@ -204,6 +208,34 @@ class Authorizer(TermPart):
         elif not isinstance(message, ReportWait):  # a repetition, from a scheduler that has been stopped since
             self.replies.refuse(ctx, sender, message, "failed-over", "No job is assigned to this scheduler", fatal=True)
 
+    def dispatch_limited(self, ctx: Context, sender: Address, message: Message) -> None:
+        """Handle a message of a job's credential as its owner's, if the message stays within the job's role. Any other
+        message keeps the limited principal, which the handlers refuse, or show only what is in that role."""
+        owner, role = split_limited(ctx.principal)
+        assert role is not None
+        if not self.access.is_limited(owner, role):
+            self._dispatch_as(ctx, sender, message, owner)
+            return
+
+        if role:
+            message = _with_default_role(message, Role(role))
+        roles = list(_named_roles(message))
+        # The owner's `*` would become the owner's default role, which may be another team's.
+        may_use = DEFAULT_ROLE not in roles or self.access.may_use_role(owner, DEFAULT_ROLE)
+
+        # A kill by a task's name, and a read of saved files, find their job later, and ask `Access` then.
+        if not isinstance(message, KillByOperator | ReadFile | ListFiles):
+            framework_id = getattr(message, "framework_id", FrameworkId(""))
+            framework = self.cluster.frameworks.get(framework_id) or self.cluster.removed.get(framework_id)
+            if framework is not None:
+                roles += framework.info.roles or ("",)
+
+        principal = acting_in(ctx.principal, roles) if may_use else ctx.principal
+        if principal != owner and isinstance(message, Subscribe | Teardown) and message.framework_id:
+            # The registry may have to decide about the framework, and masters of 0.6 know no limited principals.
+            principal = Principal(JOB_PRINCIPAL + owner)
+        self._dispatch_as(ctx, sender, message, principal)
+
     @handles(ChangeAccess, sender=Sender.OPERATOR)
     def on_change_access(self, ctx: Context, sender: Address, message: ChangeAccess) -> None:
         # Without the id, a delayed duplicate could give back a right that a later order has taken.
@@ -230,6 +262,21 @@ class Authorizer(TermPart):
         self.access.load(record.table)
         self.scheduling.apply_access()
         self.cluster.changes.note(("master",))
+
+
+def _with_default_role(message: Message, role: Role) -> Message:
+    """Return the message with `role`, if it leaves its role to the master."""
+    if isinstance(message, Subscribe | SubmitJob) and names_no_role(message.info):
+        return replace(message, info=replace(message.info, roles=(role,)))
+    if isinstance(message, PutSecret | ResolveImage | SendWorkdir) and message.role == DEFAULT_ROLE:
+        return replace(message, role=role)
+    return message
+
+
+def _named_roles(message: Message) -> tuple[str, ...]:
+    if isinstance(message, Subscribe | SubmitJob):
+        return message.info.roles or (DEFAULT_ROLE,)
+    return (message.role,) if isinstance(message, PutSecret | ResolveImage | SendWorkdir) else ()
 
 
 def _parsed(instruction: Instruct) -> _Verb | None:

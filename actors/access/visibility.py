@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from ...protocol.access import DEFAULT_ROLE, Access
 from ...protocol.ids import AgentId, FrameworkId, id_number
+from ...protocol.job_keys import owner_of
 from ...protocol.messages.access import AccessRule, AccessTable
 from ...protocol.messages.events import ROLE_EVENT_KINDS, ClusterEvent
 from ...protocol.messages.registry import FrameworkRecord
@@ -31,6 +32,8 @@ class Viewer:
 
     def __init__(self, cluster: ClusterState, principal: str) -> None:
         self.principal = principal
+        self.person = owner_of(principal)
+        """Whose jobs count as the asker's own. Only `principal` says what the asker may see."""
         self.sees_all = cluster.access.sees_all(principal)
         self._cluster = cluster
         self._seen: dict[str, bool] = {}
@@ -48,7 +51,7 @@ class Viewer:
 
     @cached_property
     def _ids(self) -> dict[FrameworkId, None]:
-        return dict.fromkeys(filter(self.sees, self._cluster.framework_index.find(self.principal, self._roles)))
+        return dict.fromkeys(filter(self.sees, self._cluster.framework_index.find(self.person, self._roles)))
 
     def frameworks(self) -> Collection[FrameworkEntry]:
         """The visible frameworks that are not removed, oldest first."""
@@ -59,7 +62,7 @@ class Viewer:
     def ended(self, name: str = "", *, is_own: bool = False) -> Iterator[FrameworkRecord]:
         """The visible removed frameworks that the registry has, the last to end first."""
         roles = () if is_own else self.team_roles
-        ids = self._cluster.framework_index.find_ended(self.principal, roles, name)
+        ids = self._cluster.framework_index.find_ended(self.person, roles, name)
         return (self._cluster.removed[framework_id] for framework_id in ids if self.sees(framework_id))
 
     def numbered_after(

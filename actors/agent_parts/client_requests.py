@@ -12,6 +12,8 @@ from msgspec.structs import replace
 
 from ...protocol.flow import PIECE_BYTES
 from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, id_number, local
+from ...protocol.job_keys import acting_in, split_limited
+from ...protocol.messages.base import Message
 from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from ...protocol.messages.containers import (
     MAX_LISTINGS,
@@ -26,8 +28,18 @@ from ...protocol.messages.containers import (
     OutputConsumed,
     ReadFile,
     RemovalsFound,
+    ResultsFetched,
     Usage,
     WriteFile,
+)
+from ...protocol.messages.exec_sessions import (
+    AttachContainer,
+    ControlExec,
+    ReadExec,
+    SignalContainer,
+    StartExec,
+    StartForward,
+    WriteExec,
 )
 from ...protocol.messages.health import HostMeasured
 from ...protocol.messages.scheduler import Refused
@@ -93,6 +105,24 @@ def may_read(workload: Workload, principal: Principal, framework_id: FrameworkId
     if principal.startswith(EXECUTOR_PRINCIPAL):
         return principal == EXECUTOR_PRINCIPAL + container_id
     return workload.access.may_read_sandboxes(principal, workload.sandbox_owner(framework_id))
+
+
+def resolve_limited(workload: Workload, principal: Principal, message: Message) -> Principal:
+    """Return the owner of a job's credential, if the message stays within the job's role. Otherwise return the limited
+    `principal`, which the handlers refuse, or show only what is in that role."""
+    owner, role = split_limited(principal)
+    assert role is not None
+    # A session's id is known only to whoever has started the session.
+    if not workload.access.is_limited(owner, role) or isinstance(message, ReadExec | WriteExec | ControlExec):
+        return owner
+
+    if isinstance(message, ResultsFetched):
+        return acting_in(principal, workload.sandbox_owner(message.framework_id).roles)
+    if isinstance(message, StartExec | AttachContainer | StartForward | SignalContainer | WriteFile):
+        container = workload.containers.get(message.container_id)
+        # Without a container, this can only be the repetition of a request, or will be refused.
+        return owner if container is None else acting_in(principal, (container.role,))
+    return principal
 
 
 def read_refusal_text(principal: Principal) -> str:

@@ -285,7 +285,7 @@ class ExecSessions:
         info = self._workload.frameworks[entry.framework_id].info
         if principal == info.principal:
             user = self.launch_of(entry).command.user or AGENT_USER
-            return access.user_error(principal, user) or access.roles_error(principal, (entry.role,))
+            return access.user_error(principal, user, entry.role) or access.roles_error(principal, (entry.role,))
         if principal.startswith(EXECUTOR_PRINCIPAL) or access.may(principal, "exec", info):
             return None
         return f"User '{principal}' no longer has the right 'exec' for this task"

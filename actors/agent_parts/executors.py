@@ -200,7 +200,9 @@ class Executors:
                 return f"The agent runs {self._workload.executor_count} executors already (max_executors)"
             name = run_id(info.executor_id, ctx.rng.getrandbits(48))
             executor = Executor.new(framework.framework_id, role, info, name)
-            executor.has_published_ports = self._workload.access.is_kept_off_host_network(framework.info.principal)
+            executor.has_published_ports = self._workload.access.is_kept_off_host_network(
+                framework.info.principal, role
+            )
             share = info.resources + first_task
             executor.gpus = choose_gpus(share, self._workload, self._settings, self._resources.declared)
             self._workload.add_executor(framework, executor)
@@ -214,7 +216,7 @@ class Executors:
                 launch = self._resources.bind(launch)
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
-            launch = with_access(launch, self._workload.access, framework.info.principal, order.secrets)
+            launch = with_access(launch, self._workload.access, framework.info.principal, role, order.secrets)
             executor.requested_size = size_of(executor, self._workload, self._settings, ctx.node)
             launch = with_size(launch, executor.requested_size)
             launch = replace(launch, principal=framework.info.principal, lease=self._registration.lease)

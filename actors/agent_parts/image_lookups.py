@@ -37,7 +37,7 @@ class ImageLookups:
             principal=message.principal,
             team_name=access.team_in_role(message.principal, message.role),
         )
-        launch = with_access(launch, access, message.principal, message.secrets)
+        launch = with_access(launch, access, message.principal, message.role, message.secrets)
         ctx.send(CONTAINERIZER, FindDigest(launch, message.pulls, is_repeat, message.known_digest))
 
     @handles(ImageLookedUp, sender=Sender.PORT)

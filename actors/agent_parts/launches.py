@@ -117,7 +117,7 @@ def as_user(command: Command, framework: FrameworkInfo) -> Command:
 
 
 def with_access(
-    launch: LaunchContainer, access: Access, owner: Principal, secrets: Sequence[SecretValue]
+    launch: LaunchContainer, access: Access, owner: Principal, role: str, secrets: Sequence[SecretValue]
 ) -> LaunchContainer:
     """Add the launch's privacy and network, and those of `secrets` that its command names. Without an enforced table,
     only the tasks of an `owner` that holds the cluster's key may read that key."""
@@ -128,9 +128,9 @@ def with_access(
     if login := next((secret for secret in secrets if secret.name == launch.command.pull_secret), None):
         launch = replace(launch, pull_secret=login)
     if access.enforced:
-        if access.is_kept_off_host_network(owner):
+        if access.is_kept_off_host_network(owner, role):
             launch = replace(_off_host_network(launch), has_team_network=True)
-        segment = access.segment_of(owner)
+        segment = access.segment_of(owner, role)
         is_personal = access.needs_personal_account(owner, launch.command.user)
         return replace(launch, private=True, secrets=named, segment=segment, needs_personal_account=is_personal)
     return replace(launch, prefers_private=owner not in TRUSTED, secrets=named)

@@ -74,7 +74,7 @@ class Samples:
         check = order.gauge.check
         if check.kind == COMMAND:
             # The container may be older than its owner's loss of the user.
-            problem = access.user_error(owner, launch.command.user or AGENT_USER)
+            problem = access.user_error(owner, launch.command.user or AGENT_USER, run.role)
             if problem:
                 raise InvalidInput(problem)
         else:

@@ -351,7 +351,7 @@ class Tasks:
             owner = framework.info.principal
             launch = with_size(launch, size_of(run, self._workload, self._settings, ctx.node, order.tasks))
             launch = replace(launch, principal=owner)
-            launch = with_access(launch, self._workload.access, owner, order.secrets)
+            launch = with_access(launch, self._workload.access, owner, run.role, order.secrets)
         return launch
 
     def _add_to_executor(

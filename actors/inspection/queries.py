@@ -21,7 +21,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, TaskId, Term, dns_name, id_number
+from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, Role, TaskId, Term, dns_name, id_number
+from ...protocol.messages.access import AccessRule
 from ...protocol.messages.clients import MAX_PAGE, Needs, Query, QueryResult
 from ...protocol.messages.jobs import Fault, Scaling
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord
@@ -492,6 +493,10 @@ def _access(view: View, match: Mapping[str, str], after: int) -> Iterable[Candid
     access = view.cluster.access
     name = view.viewer.principal
     rules = [rule for rule in access.table.rules if access.has(name, "all") or name in (rule.name, *rule.members)]
+    if name != view.viewer.person:  # a job's credential, which has no rule in the table
+        grant = access.grant(name)
+        name = view.viewer.person
+        rules = [AccessRule(name, users=grant.users, roles=tuple(map(Role, grant.roles)))]
     row = {"enforced": access.enforced, "rules": rules, "only_of": "" if access.has(name, "all") else name}
     row["asker"] = name
     return [("1", row.copy, 1)] if after < 1 else []

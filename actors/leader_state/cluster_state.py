@@ -30,6 +30,7 @@ from ...protocol.ids import (
     is_sidecar,
     node_of,
 )
+from ...protocol.labels import labels_error
 from ...protocol.messages.base import Message
 from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.clients import Instruct
@@ -161,6 +162,7 @@ class ClusterState:
         self.frameworks: dict[FrameworkId, FrameworkEntry] = {}
         self.removed: dict[FrameworkId, FrameworkRecord] = {}
         #: those of `frameworks` that a restored registry lacks (membership/restores.py)
+        self.failures = process.failures
         self.orphans: dict[FrameworkId, FrameworkEntry] = {}
         #: when the restored backup was made, or 0; and when the oldest of the masters' disks joined, as at a restore
         self.backup_us = 0
@@ -198,7 +200,7 @@ class ClusterState:
         self.longest_runs_us: dict[str, int] = {}
         self.audit = AuditLog()
         self.secrets = SecretStore(process.cluster_keys)
-        self.keys = KeyTable(process.key_files())
+        self.keys = KeyTable(process.key_files(), self._roles_of)
         self.weights: dict[Role, int] = {}
         self.quotas: dict[Role, Quota] = {}
         self.time_limits = TimeLimitTable(self.agents, scheduling.state.matching)
@@ -445,8 +447,13 @@ class ClusterState:
             self.changes.note(("framework", entry.framework_id))
         return entry
 
+    def _roles_of(self, framework_id: str) -> tuple[str, ...]:
+        framework = self.frameworks.get(FrameworkId(framework_id))
+        return () if framework is None else framework.info.roles
+
     def set_info(self, entry: FrameworkEntry, info: FrameworkInfo) -> None:
         """Replace a framework's info, and tell the scheduler core what its labels ask for."""
+        entry.label_error = labels_error(info.labels) or ""
         self._leave_roles(entry)
         self.role_members.update(info.roles)
         entry.info = info
@@ -569,6 +576,7 @@ class ClusterState:
 
         del self.frameworks[entry.framework_id]
         self.orphans.pop(entry.framework_id, None)
+        self.failures.suspended.pop(entry.framework_id, None)
         self._leave_roles(entry)
         self.batch_count -= is_batch(entry.job)
         self.services.discard(entry.framework_id)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 
 from ...protocol.ids import AgentId, TaskId, is_sidecar
-from ...protocol.messages.scheduler import MINIMUM_LABEL
+from ...protocol.labels import MINIMUM_LABEL, number_in
 from ...protocol.task_state import TaskState
 from .cluster_state import ClusterState
 from .entries import FrameworkEntry, TaskEntry
@@ -27,7 +27,7 @@ def minimum_of(cluster: ClusterState, framework: FrameworkEntry) -> int:
     """Return the value of MINIMUM_LABEL. It is 0 for all but submitted services, since anybody can set a label."""
     if framework.framework_id not in cluster.services:
         return 0
-    return int(framework.info.labels.get(MINIMUM_LABEL, 0))
+    return number_in(framework.info.labels, MINIMUM_LABEL) or 0
 
 
 class DisruptionBudget:

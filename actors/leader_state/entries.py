@@ -49,6 +49,7 @@ from ...protocol.messages.values import (
     VolumeMount,
 )
 from ...protocol.ownership import may_act_for
+from ...protocol.releases import FIRST_ROLLING
 from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.resources.ranges import Ranges, canonical, subtract, union
 from ...protocol.task_state import TERMINAL, TaskState
@@ -489,9 +490,13 @@ class AgentEntry(msgspec.Struct, eq=False):
 
     def send_keys(self, ctx: Context, term: Term, table: KeyTable) -> None:
         """Send the users' keys to the agent, unless it has them."""
-        if self.keys_digest and self.keys_digest != table.for_agents.digest:
-            self.keys_digest = table.for_agents.digest
-            ctx.send(self.address, msgspec.structs.replace(table.for_agents, term=term))
+        if not self.keys_digest:
+            return
+
+        update = table.for_agents if self.info.release > FIRST_ROLLING else table.for_previous_agents
+        if self.keys_digest != update.digest:
+            self.keys_digest = update.digest
+            ctx.send(self.address, msgspec.structs.replace(update, term=term))
 
 
 class TimeVerdict(msgspec.Struct, frozen=True, gc=False):
@@ -527,6 +532,8 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     registered_us: int = 0
     reregistered_us: int = 0
     unregistered_us: int = 0
+    #: which of its labels is invalid, and so is ignored
+    label_error: str = ""
     #: the incarnation number reported by the newest process that subscribed
     incarnation: int = 0
     #: the attempt number of the last Subscribe that was answered

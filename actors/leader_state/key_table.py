@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
 import msgspec
 
 from ...protocol.ids import Principal, Term
+from ...protocol.job_keys import account_of, key_principal
 from ...protocol.keys import key_id
 from ...protocol.messages.access import HttpSecret, PublishedKeys
 from ...protocol.messages.agents import UpdateKeys
@@ -25,9 +26,10 @@ class KeyFiles(NamedTuple):
 
 
 class KeyTable:
-    """Records are kept by their `key_id`."""
+    """Records are kept by their `key_id`. `roles_of` returns the roles of the job with an id."""
 
-    def __init__(self, files: KeyFiles) -> None:
+    def __init__(self, files: KeyFiles, roles_of: Callable[[str], Sequence[str]]) -> None:
+        self._roles_of = roles_of
         self.keys: dict[str, KeyRecord] = {}
         self.invitations: dict[str, InvitationRecord] = {}
         self.retired: set[str] = set()
@@ -69,6 +71,7 @@ class KeyTable:
 
     def _changed(self) -> None:
         vars(self).pop("for_agents", None)
+        vars(self).pop("for_previous_agents", None)
 
     @property
     def http_secrets(self) -> tuple[HttpSecret, ...]:
@@ -77,12 +80,23 @@ class KeyTable:
 
     def key_holders(self) -> set[str]:
         """Return the principals that can connect as clients."""
-        return {*TRUSTED, *(principal for _, principal in self.for_agents.clients if principal != BANNED)}
+        return {*TRUSTED, *(account_of(principal) for _, principal in self.for_agents.clients if principal != BANNED)}
 
     @cached_property
     def for_agents(self) -> UpdateKeys:
         """What agents must know, without a term. Agents do not admit each other."""
-        clients = {key.public: Principal(key.user) for key in self.keys.values() if key.user and not key.is_expired}
+        return self._make_update(self._principal_of)
+
+    @cached_property
+    def for_previous_agents(self) -> UpdateKeys:
+        """The same for agents of 0.6, which would take a credential's role for a part of its owner's name."""
+        return self._make_update(lambda key: Principal(key.user))
+
+    def _principal_of(self, key: KeyRecord) -> Principal:
+        return key_principal(key.user, self._roles_of(key.framework_id)) if key.framework_id else Principal(key.user)
+
+    def _make_update(self, principal_of: Callable[[KeyRecord], Principal]) -> UpdateKeys:
+        clients = {key.public: principal_of(key) for key in self.keys.values() if key.user and not key.is_expired}
         files = self.files.authorized.items()
         clients |= {public.decode(): name for public, name in files if not name.startswith(AGENT_PRINCIPAL)}
         clients |= dict.fromkeys(self._banned, BANNED)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from .failures import LeaderFailures
 from .key_table import KeyFiles
 from .secret_store import ClusterKeys
 
@@ -23,3 +24,5 @@ class MasterProcess(msgspec.Struct, frozen=True, kw_only=True):
     """Where browsers reach the masters."""
     measure: Callable[[], dict[str, float]] = lambda: {}
     """Returns the metrics of the runtime and the ports, such as the length of the inbox."""
+    failures: LeaderFailures = msgspec.field(default_factory=LeaderFailures)
+    """What the earlier masters of this process have failed on."""

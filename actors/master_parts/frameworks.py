@@ -43,6 +43,7 @@ from ..access.principal_limits import items_error
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
 from ..leader_state.entries import FrameworkEntry
+from ..leader_state.failures import suspended_record
 from ..leader_state.registry_client import Operation, PendingRequest, RegistryClient, request_of
 from ..leader_state.term_tables import TermPart, TermTables
 from .membership.restores import Restores
@@ -93,6 +94,9 @@ class Frameworks(TermPart):
             self.cluster.removed[record.framework_id] = record
             self.cluster.framework_index.put_ended(record)
             return
+        if record.framework_id in self.cluster.failures.suspended:
+            self.cluster.admit_framework(suspended_record(record))  # without a deadline
+            return
         entry = self.cluster.admit_framework(record)
         if entry.deadline_us == 0:
             grace_ms = max(record.info.failover_timeout_ms, self.settings.reregister_window_ms)
@@ -134,7 +138,9 @@ class Frameworks(TermPart):
     def _subscribe(self, ctx: Context, request: PendingRequest, message: Subscribe) -> None:
         owner = request.principal
         subject = ("subscribe", owner, message.operation_id or request.sender)
-        problem = validation.framework_error(message.info, message.suppressed_roles, owner)
+        known = self.cluster.frameworks.get(message.framework_id)
+        stored = None if known is None else known.info
+        problem = validation.framework_error(message.info, message.suppressed_roles, owner, stored)
         if problem:
             reason = "invalid" if message.info.principal in ("", owner) else "unauthorized"
             self.replies.refuse(ctx, request.sender, message, reason, problem, fatal=True)
@@ -227,6 +233,10 @@ class Frameworks(TermPart):
             text = f"Framework {message.framework_id} belongs to another principal than '{request.principal}'"
             self.replies.refuse(ctx, request.sender, message, "unauthorized", text, fatal=True)
             return
+        if message.framework_id in self.cluster.failures.suspended:
+            text = f"Framework {message.framework_id} is suspended; see: mesos-actor status"
+            self.replies.refuse(ctx, request.sender, message, "unavailable", text)
+            return
         if framework.job is not None and not framework.is_run_by(request.sender, request.principal):
             text = f"Framework {message.framework_id} is a job: the cluster runs its scheduler"
             self.replies.refuse(ctx, request.sender, message, "failed-over", text, fatal=True)
@@ -248,6 +258,9 @@ class Frameworks(TermPart):
         # A framework keeps the roles that its owner has lost, so that it can still watch and end its tasks.
         added = set(info.roles).difference(framework.info.roles)
         problem = self.cluster.access.roles_error(info.principal, sorted(added))
+        if added and framework.job is not None and self.cluster.access.enforced:
+            # The leader does not read a definition, so it has checked only the role that the submission has named.
+            problem = problem or "A job keeps the role in which it was submitted; submit it again in the other role"
         if _discovery_name(info) != _discovery_name(framework.info):
             problem = problem or self.cluster.access.lost_role_error(info.principal, info.roles)
         if problem := problem or self._size_error(subject, info, framework):

@@ -224,7 +224,7 @@ class ImageLookups(TermPart):
         """Raises InvalidInput."""
         owner = framework.info.principal
         user = message.user or framework.info.user
-        problem = self.cluster.access.user_error(owner, user or AGENT_USER)
+        problem = self.cluster.access.user_error(owner, user or AGENT_USER, role)
         if problem:
             raise InvalidInput(problem)
 

@@ -366,7 +366,10 @@ class Launches(TermPart):
 
     def _record_obstacles(self, framework: FrameworkEntry, image_types: tuple[str, ...], tasks: Sequence[Task]) -> None:
         """Record which conditions would keep these tasks from working on an agent with `image_types`."""
-        is_kept_off_host = self.cluster.access.is_kept_off_host_network(framework.info.principal)
+        owner = framework.info.principal
+        is_kept_off_host = any(
+            self.cluster.access.is_kept_off_host_network(owner, role) for role in framework.info.roles
+        )
         for task in tasks:
             command = task.command if task.executor is None else task.executor.command
             container = None if command is None else command.container

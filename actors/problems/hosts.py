@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from ...protocol.access import first_role
 from ...protocol.ids import AgentId
 from ...protocol.messages.health import (
     CRASHES,
@@ -151,7 +152,8 @@ def of_agents(view: View) -> Iterator[Problem]:
 def _has_bridge_work(view: View) -> bool:
     is_kept_off_host = view.cluster.access.is_kept_off_host_network
     return any(
-        FIREWALL in job.obstacles or is_kept_off_host(job.info.principal) for job in view.cluster.frameworks.values()
+        FIREWALL in job.obstacles or is_kept_off_host(job.info.principal, first_role(job.info))
+        for job in view.cluster.frameworks.values()
     )
 
 

@@ -15,6 +15,7 @@ from ..inspection.queries import Candidate, Sources, View, number_position, stat
 from ..leader_state.entries import FrameworkEntry
 from .addresses import of_addresses
 from .drivers import of_drivers
+from .failures import of_ignored_label, of_paused_timers, of_suspended_job
 from .hosts import of_agents
 from .idle_tasks import of_idle_tasks
 from .image_volumes import of_image_volumes
@@ -52,6 +53,7 @@ _UNEXAMINED = Problem(
 def problems(view: View) -> list[Problem]:
     """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
     found = [*of_masters(view), *of_agents(view), *of_addresses(view), *of_suspects(view), *_of_limits(view)]
+    found += of_paused_timers(view)
     found += of_upgrade(view)
     found += of_held_jobs(view)
     found += of_awaited_hosts(view)
@@ -65,10 +67,13 @@ def problems(view: View) -> list[Problem]:
     live = view.viewer.frameworks()
     found += of_newer_copies(view.cluster, live)
     names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))
+    found += (of_ignored_label(framework) for framework in live if framework.label_error)
     finder = ObstacleFinder(view)
     for framework in _without_repeats(live, view.viewer.principal):
         if framework.framework_id in view.cluster.orphans:
             found.append(of_orphan(framework))
+        elif failure := view.cluster.failures.suspended.get(framework.framework_id):
+            found.insert(0, of_suspended_job(view, framework, failure))
         elif framework.is_active and _waits_for_driver(view, framework):
             continue
         elif framework.faults_since_us or framework.demands or framework.lost_roles or not framework.is_active:

@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from importlib.util import find_spec
 
+from ...actors.leader_state.failures import LeaderFailures
 from ...actors.leader_state.key_table import KeyFiles
 from ...actors.leader_state.master_process import MasterProcess
 from ...actors.leader_state.registry_client import MAX_SAMPLES
@@ -176,14 +177,14 @@ class MasterAssembly:
         if self.config.mail_program:
             runtime.add_port("notices", NoticesPort(str(self.config.mail_program)))
             runtime.add_port("mail", MailPort(str(self.config.mail_program)))
-        runtime.spawn("master", partial(self._master, runtime))
+        runtime.spawn("master", partial(self._master, runtime, LeaderFailures()))
 
     def _master_addresses(self) -> tuple[str, ...]:
         """Its own first."""
         _, others = self._registry.own_and_others()
         return (self._transport().node.removeprefix("tcp://"), *others)
 
-    def _master(self, runtime: Runtime) -> Master:
+    def _master(self, runtime: Runtime, failures: LeaderFailures) -> Master:
         settings = self.config.master
         share_permille = settings.max_outstanding_share_permille
         extensions = MASTER_EXTENSIONS
@@ -196,6 +197,7 @@ class MasterAssembly:
             key_files=self._key_files,
             page_url=self._page_url() if self.config.http else "",
             measure=partial(of_leader, runtime, self._registry, self._history),
+            failures=failures,
         )
         if self.config.http:
             return MeteredMaster(settings, partial(TimedCore, share_permille), process, extensions)

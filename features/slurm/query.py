@@ -76,7 +76,7 @@ def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidat
     else:
         ended = takewhile(lambda job: job.since_us >= since_us, view.viewer.ended(is_own="own" in match))
         if "own" in match:
-            among = view.cluster.framework_index.find(view.viewer.principal, ())
+            among = view.cluster.framework_index.find(view.viewer.person, ())
 
     completed = {framework.framework_id: framework for framework in view.cluster.completed}
 
@@ -134,7 +134,7 @@ def _row(
     view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntry], match: Mapping[str, str]
 ) -> JsonObject:
     row = job_row(view.cluster, view.now_us, job, tasks)
-    row["asker"] = view.viewer.principal
+    row["asker"] = view.viewer.person
     if isinstance(job, FrameworkRecord):
         row["is_stopping"] = is_stopping(view, job)
     elif "queue" in match and job.time_refusal:

@@ -71,7 +71,7 @@ class TrialQuery:
         view.cluster.flush()
         has_all_rights = not view.cluster.access.enforced or view.cluster.access.has(view.viewer.principal, "all")
         preferences = Preferences(
-            view.viewer.principal,
+            view.viewer.person,
             nice=nice,
             is_queued=True,
             always_declares=True,

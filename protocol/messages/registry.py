@@ -510,6 +510,8 @@ class TransferJob(Message, frozen=True):
     max_frameworks: int
     max_bytes: int
     """Both as in AdmitFramework."""
+    takes_user_of_role: bool = False
+    """Whether the Unix user must be one of the job's role. Masters of 0.6 take any of the principal's."""
 
 
 class SetJobWait(Message, frozen=True):

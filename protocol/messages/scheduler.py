@@ -30,8 +30,6 @@ EXPIRED = "Framework has been removed: it was disconnected for longer than its f
 
 # -- framework to master --------------------------------------------------------------------------------------------
 
-MINIMUM_LABEL = "mesos-actor/min-instances"
-"""The ready copies that moves and preemptions must leave. Set for a stated minimum, and with volumes."""
 IDENTITIES_LABEL = "mesos-actor/stable-identities"
 """The service declares `Identities`. A new leader awaits them before it says where the copies are."""
 PERMIT_US = 15_000_000

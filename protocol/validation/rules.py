@@ -15,6 +15,7 @@ import msgspec
 
 from ..durations import MAX_DURATION_MS
 from ..ids import ExecutorId, FrameworkId, Principal, Role, TaskId, id_error, role_error
+from ..labels import labels_error
 from ..messages.bounds import (
     MAX_CARRIED_BYTES,
     MAX_COMMAND_BYTES,
@@ -39,7 +40,6 @@ from ..messages.values import (
     TaskReport,
 )
 from ..messages.values.commands import OOM_KILLS
-from ..priorities import NICE_LABEL, PREEMPTIBLE_LABEL, PRIORITY_LABEL, min_tasks_of, nice_error, priority_error
 from ..resources.bundle import Resources
 from ..resources.operations import checkpointed
 from ..resources.text import shown
@@ -356,8 +356,10 @@ def _duration_error(what: str, value_ms: int) -> str:
 # -- frameworks and agents ------------------------------------------------------------------------------------------
 
 
-def framework_error(info: FrameworkInfo, suppressed: Sequence[Role], principal: Principal) -> str | None:
-    """Why a framework cannot subscribe like this."""
+def framework_error(
+    info: FrameworkInfo, suppressed: Sequence[Role], principal: Principal, stored: FrameworkInfo | None = None
+) -> str | None:
+    """Why a framework cannot subscribe like this. `stored` is its earlier info, if it was admitted before."""
     if info.principal and info.principal != principal:
         return (
             f"Authenticated principal '{principal}' does not match principal '{info.principal}' set in `FrameworkInfo`"
@@ -379,17 +381,8 @@ def framework_error(info: FrameworkInfo, suppressed: Sequence[Role], principal: 
         return f"FrameworkInfo.name must not be longer than {MAX_NAME_CHARS} characters"
     if info.user and not _USER(info.user):
         return f"FrameworkInfo.user {shown(info.user)} is not the name of a Unix user"
-    return _sharing_labels_error(info)
-
-
-def _sharing_labels_error(info: FrameworkInfo) -> str | None:
-    if problem := priority_error(info.labels.get(PRIORITY_LABEL, 0)):
-        return f"FrameworkInfo.labels: {PRIORITY_LABEL}: {problem}"
-    if problem := nice_error(info.labels.get(NICE_LABEL, 0)):
-        return f"FrameworkInfo.labels: {NICE_LABEL}: {problem}"
-    if PREEMPTIBLE_LABEL in info.labels and min_tasks_of(info.labels) is None:
-        return f"FrameworkInfo.labels: {PREEMPTIBLE_LABEL}: write the number of tasks that never yield, such as 0"
-    return None
+    problem = labels_error(info.labels, None if stored is None else stored.labels)
+    return problem and f"FrameworkInfo.labels: {problem}"
 
 
 def _size_error(what: str, info: FrameworkInfo | AgentInfo) -> str | None:

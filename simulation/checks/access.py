@@ -117,6 +117,10 @@ class KnowsTheRules(ClusterInvariant):
         return bool(roles) and all(f"{role}/".startswith(own) for role in roles)
 
     def is_in_team(self, principal: str, info: FrameworkInfo, since: int = 0) -> bool:
+        if principal.startswith("/job/"):  # a job's credential has what its owner has in one role
+            _, _, owner, role = principal.split("/", 3)
+            is_in_role = all(f"{name}/".startswith(f"{role}/") for name in info.roles)
+            return is_in_role and self.is_in_team(owner, info, since)
         return principal == info.principal or self.has_roles(principal, [r for r in info.roles if r != "*"], since)
 
 
@@ -141,12 +145,15 @@ class TasksRunAsGranted(KnowsTheRules):
         names = {user, ":own"} if user == owner and launch.needs_personal_account else {user}
         if all(names.isdisjoint(rule.users) for rule in self.rules(owner, since)):
             self.fail(f"a task of {owner!r} runs as {user!r}")
+        in_role = [_rules_in(table, owner, entry.role) for table in self.tables[since:]]
+        if all(names.isdisjoint(rule.users) for rules in in_role for rule in rules):
+            self.fail(f"a task of {owner!r} in the role {entry.role!r} runs as {user!r}, which is another team's")
         if not (self.has_roles(owner, [entry.role], since) or self.has(owner, "all", since)):
             self.fail(f"a task of {owner!r} runs in the role {entry.role!r}")
         is_on_host = launch.command.is_on_host_network or not launch.has_team_network
-        if is_on_host and all(_has_only_bridge(table, owner) for table in self.tables[since:]):
+        if is_on_host and all(map(_has_only_bridge, in_role)):
             self.fail(f"a task of {owner!r} runs or downloads on the host's network")
-        if launch.private and all(launch.segment not in _segments(table, owner) for table in self.tables[since:]):
+        if launch.private and all(launch.segment not in _segments(rules) for rules in in_role):
             self.fail(f"a task of {owner!r} runs in the segment {launch.segment}")
         team = launch.team_name
         teams = {role.partition("/")[0] for rule in self.rules(owner, since) for role in rule.roles} - {"*"}
@@ -155,12 +162,21 @@ class TasksRunAsGranted(KnowsTheRules):
             self.fail(f"a task of {owner!r} has the bounds and images of the team {team!r}")
 
 
-def _has_only_bridge(table: AccessTable, principal: str) -> bool:
-    return {rule.network for rule in table.rules if principal in (rule.name, *rule.members)} - {""} == {"bridge"}
+def _rules_in(table: AccessTable, principal: str, role: str) -> list[AccessRule]:
+    """The principal's rules. If one of them lists `role`, those of teams with only other roles are left out."""
+    rules = [rule for rule in table.rules if principal in (rule.name, *rule.members)]
+    listing = [rule for rule in rules if any(f"{role}/".startswith(f"{own}/") for own in rule.roles)]
+    if role == "*" or not listing:
+        return rules
+    return [rule for rule in rules if rule in listing or rule.name == principal or not rule.roles]
 
 
-def _segments(table: AccessTable, principal: str) -> set[int]:
-    named = {rule.segment for rule in table.rules if principal in (rule.name, *rule.members)} - {""}
+def _has_only_bridge(rules: list[AccessRule]) -> bool:
+    return {rule.network for rule in rules} - {""} == {"bridge"}
+
+
+def _segments(rules: list[AccessRule]) -> set[int]:
+    named = {rule.segment for rule in rules} - {""}
     return {0 if segment == "open" else int(segment) for segment in named} or {0}
 
 

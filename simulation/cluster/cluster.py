@@ -18,11 +18,13 @@ otherwise. A run is determined by the arguments, the seed and the plan; the inva
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, TypeVar, overload
 
 from ...actors.actor import SECOND_US
 from ...actors.executor import Executor
 from ...actors.framework import Framework
+from ...actors.leader_state.failures import LeaderFailures
 from ...actors.leader_state.master_process import MasterProcess
 from ...actors.master import Master
 from ...actors.scheduling import SchedulerCore
@@ -112,9 +114,11 @@ class SimCluster:
         self.cluster_keys = [b"the simulated cluster's key"]
         """The valid keys, the current one first. They encrypt secrets."""
 
-        def make_master() -> Master:
+        def make_master(failures: LeaderFailures) -> Master:
             keeps_history = master_settings.history_max_age_ms > 0
-            process = MasterProcess(keeps_history=keeps_history, cluster_keys=lambda: self.cluster_keys)
+            process = MasterProcess(
+                keeps_history=keeps_history, cluster_keys=lambda: self.cluster_keys, failures=failures
+            )
             return Master(master_settings, SchedulerCore, process, MASTER_EXTENSIONS)
 
         registry = (registry_settings or NodeSettings()).with_master(master_settings)
@@ -124,7 +128,7 @@ class SimCluster:
 
         def new_master(number: int) -> SimMaster:
             name = "master" if (masters, number) == (1, 0) else f"master{number}"
-            master = SimMaster(world, name, number, masters, make_master, registry)
+            master = SimMaster(world, name, number, masters, partial(make_master, LeaderFailures()), registry)
             master.host.add_port("providers", lambda: FakeProviders(self.cloud))
             master.keep_results(results)
             if history.max_age_us:

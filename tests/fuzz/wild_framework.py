@@ -11,12 +11,13 @@ from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.executor import Executor
 from mesos_actor.protocol.errors import InvalidInput, LocalError
 from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, OperationId, Role, TaskId
+from mesos_actor.protocol.labels import PRIORITY_LABEL
 from mesos_actor.protocol.messages import scheduler
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Query
 from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.values import Command, Demand, Filters, FrameworkInfo, Launch, Offer, Task
-from mesos_actor.protocol.priorities import PRIORITY_LABEL, REVOCABLE_LABEL
+from mesos_actor.protocol.priorities import REVOCABLE_LABEL
 from mesos_actor.protocol.resources import operations
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import TaskState

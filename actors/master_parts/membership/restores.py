@@ -68,7 +68,7 @@ class Restores(TermPart):
             info = unknown[framework_id]
             if (
                 id_error(framework_id)
-                or framework_error(info, (), info.principal)
+                or framework_error(info, (), info.principal, stored=info)
                 or len(cluster.orphans) >= MAX_ORPHANS
             ):
                 ctx.warn("orphan_not_kept", framework=framework_id, orphans=len(cluster.orphans))

@@ -12,6 +12,7 @@ import sqlite3
 from contextlib import closing
 from typing import Any
 
+from ....protocol.job_keys import owner_of
 from ....protocol.messages.ended_jobs import FindJobs, JobsFound
 from ....protocol.messages.history import FrameworkHistory, Horizon
 from ....protocol.task_state import ENDED_JOB_STATES
@@ -108,7 +109,7 @@ def _values(request: FindJobs) -> dict[str, Any]:
         "before_id": before_id,
         "cron_ids": json.dumps(wanted.cron_ids),
         "reruns_of": json.dumps(wanted.reruns_of),
-        "asker": request.principal,
+        "asker": owner_of(request.principal),  # the leader then leaves out what a credential may not see
         "top_roles": None if request.top_roles is None else json.dumps(request.top_roles),
         "limit": 1 if wanted.latest_runs else wanted.limit + 1,  # one more tells whether another page follows
     }

@@ -42,7 +42,8 @@ def warn_of_agents(cluster: Connection, table: AccessTable) -> None:
     access = Access(table)
     if not table.enforced or not access.restricted:
         return
-    if on_host := sorted(name for name in access.restricted if not access.is_kept_off_host_network(name)):
+    uses = [(name, role) for name in access.restricted for role in access.grant(name).roles]
+    if on_host := sorted({name for name, role in uses if not access.is_kept_off_host_network(name, role)}):
         tell(f"warning: {_some(on_host, 'access show')}: {ON_HOST_NETWORK}")
     decided = {name for rule in table.rules if rule.segment for name in (rule.name, *rule.members)}
     if undecided := sorted(access.restricted - decided - set(on_host)):
@@ -102,10 +103,11 @@ def find_orphans(cluster: Connection, before: Access, after: Access) -> list[str
 def _lost_task_user(cluster: Connection, job: JobRow, before: Access, after: Access) -> str | None:
     """Why the owner may no longer use a Unix user that the job's definition names, or None."""
     owner = job["principal"]
+    role = next(iter(job["roles"]), "")
     if not after.enforced or after.has(owner, "all"):
         return None
     was_restricted = before.enforced and not before.has(owner, "all")
-    if was_restricted and all(after.may_run_as(owner, user) for user in before.grant(owner).users):
+    if was_restricted and all(after.may_run_as(owner, user, role) for user in before.users_of(owner, role)):
         return None
 
     try:
@@ -113,7 +115,8 @@ def _lost_task_user(cluster: Connection, job: JobRow, before: Access, after: Acc
     except (InvalidInput, Unavailable) as error:
         tell(f"warning: the Unix users of job {job['number']} are not checked: {error}")
         return None
-    errors = (after.user_error(owner, user) for user in _users_in(definition) if before.may_run_as(owner, user))
+    allowed = (user for user in _users_in(definition) if before.may_run_as(owner, user, role))
+    errors = (after.user_error(owner, user, role) for user in allowed)
     return next(filter(None, errors), None)
 
 

@@ -23,11 +23,11 @@ from ....actors.framework import DEFAULT_REFUSE_S
 from ....protocol import instructions, releases
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, Role, TaskId, is_sidecar
+from ....protocol.labels import NICE_LABEL
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
 from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
-from ....protocol.priorities import NICE_LABEL
 from ....protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
 from ..placement import HostPorts
 from ..specs.jobs import BatchSpec, TaskSpec

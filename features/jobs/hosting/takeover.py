@@ -30,7 +30,8 @@ class Takeovers:
         request = request_of(ctx, sender, message)
         max_frameworks = self._term.tables.settings.max_frameworks_per_principal
         max_bytes = self._jobs.max_bytes(request.principal)
-        command = TransferJob(message.framework_id, request.principal, max_frameworks, max_bytes)
+        takes_user_of_role = self._cluster.is_upgrade_finished
+        command = TransferJob(message.framework_id, request.principal, max_frameworks, max_bytes, takes_user_of_role)
         self._term.registry.propose(ctx, command, command, request)
 
     @after_commit(TransferJob)

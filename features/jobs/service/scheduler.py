@@ -19,13 +19,13 @@ from ....protocol import instructions, releases
 from ....protocol.durations import duration_ms, exact_text
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, FrameworkId, OperationId, Role, TaskId, is_sidecar
+from ....protocol.labels import MINIMUM_LABEL, PREEMPTIBLE_LABEL
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.containers import SampleJob
 from ....protocol.messages.hosts import EVERY_HOST, InverseOffer
 from ....protocol.messages.jobs import PARENT_LABEL
-from ....protocol.messages.scheduler import IDENTITIES_LABEL, MINIMUM_LABEL, Identities, Instruction, OperationResult
+from ....protocol.messages.scheduler import IDENTITIES_LABEL, Identities, Instruction, OperationResult
 from ....protocol.messages.values import Demand, FrameworkInfo, KeptRoom, Launch, Offer, Status
-from ....protocol.priorities import PREEMPTIBLE_LABEL
 from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from ....protocol.validation.workdirs import workdir_labels
 from ..placement import HostPorts

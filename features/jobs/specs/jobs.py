@@ -18,11 +18,11 @@ from ....actors.constraints import is_one_per_agent
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import id_error
+from ....protocol.labels import MAX_NICE
 from ....protocol.messages.bounds import MAX_GANG_TASKS
 from ....protocol.messages.clients import Needs, TimeRequest
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
-from ....protocol.priorities import MAX_NICE
 from ....protocol.resources.text import shown
 from ....protocol.validation.rules import command_error
 from ....protocol.validation.uris import uri_error

@@ -22,7 +22,7 @@ from mesos_actor.features.jobs.specs.sections import CheckTable, ContainerTable,
 from mesos_actor.features.jobs.specs.services import PERCENTAGE, ServiceSpec, UpdateSpec
 from mesos_actor.features.jobs.specs.sidecars import OF_THE_MAIN_TASK, GroupShape, InitSpec, SidecarSpec
 from mesos_actor.features.jobs.specs.templates import TemplateTable
-from mesos_actor.protocol.priorities import MAX_NICE, MAX_PRIORITY
+from mesos_actor.protocol.labels import MAX_NICE, MAX_PRIORITY
 from mesos_actor.protocol.validation.limit_text import NAMES as LIMIT_NAMES
 
 from .source import NOTE, fields_of, table

@@ -11,11 +11,11 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Role
+from mesos_actor.protocol.labels import PRIORITY_LABEL
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.scheduler import RequestDemand, Subscribe, Subscribed, Suppress
 from mesos_actor.protocol.messages.values import Demand, FrameworkInfo
-from mesos_actor.protocol.priorities import PRIORITY_LABEL
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 from tests.actors.master_world import World, task

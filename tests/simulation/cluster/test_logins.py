@@ -219,7 +219,7 @@ def test_a_credential_that_has_ended_never_works_again(
     sim: SimCluster, monkeypatch: pytest.MonkeyPatch, ended: str
 ) -> None:
     def credentials() -> list[str]:
-        return [public for public, user in sim.leader.cluster.keys.for_agents.clients if user == "job:ann"]
+        return [public for public, user in sim.leader.cluster.keys.for_agents.clients if user == "job:ann/*"]
 
     monkeypatch.setattr(job_keys, "EXPIRY_GRACE_US", 2_000_000)
     her_key = join(sim, ANN, 5_000 if ended == "expiry" else 0)

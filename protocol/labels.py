@@ -1,0 +1,94 @@
+"""The labels of a framework that the cluster interprets, with their types.
+
+Any client can set any label to any text. So admission refuses a value of the wrong type, and later code gets numbers
+only from `number_in`. An earlier release may have stored such a value: it counts as absent, and `status` names the job.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import NamedTuple
+
+PRIORITY_LABEL = "mesos-actor/priority"
+NICE_LABEL = "mesos-actor/nice"
+"""Among the waiting jobs of one user that have the same priority, the lower value goes first. It never preempts."""
+PREEMPTIBLE_LABEL = "mesos-actor/preemptible"
+"""The framework's tasks yield for fair share, apart from as many as the value says."""
+MINIMUM_LABEL = "mesos-actor/min-instances"
+"""The ready copies that moves and preemptions must leave. Set for a stated minimum, and with volumes."""
+
+MAX_PRIORITY = 1_000
+"""Priorities are from -MAX_PRIORITY to MAX_PRIORITY; the default is 0."""
+MAX_NICE = 2_147_483_645
+"""As in Slurm. Values are from -MAX_NICE to MAX_NICE; the default is 0."""
+MAX_COUNT = 999_999_999
+
+
+class WholeNumber(NamedTuple):
+    """The type of a label that holds a number in decimal digits."""
+
+    lowest: int
+    highest: int
+
+    def parse(self, text: str) -> int | None:
+        """Return the number; None if `text` is anything else, or is out of range."""
+        if re.fullmatch(r"-?[0-9]{1,10}", text) and self.lowest <= int(text) <= self.highest:
+            return int(text)
+        return None
+
+    def error(self, value: object) -> str | None:
+        """Why `value`, a number or a text, is not of this type; or None."""
+        if self.parse(str(value)) is not None:
+            return None
+        return f"{str(value)[:40]!r} is not a whole number from {self.lowest} to {self.highest}"
+
+
+NUMBERS = {
+    PRIORITY_LABEL: WholeNumber(-MAX_PRIORITY, MAX_PRIORITY),
+    NICE_LABEL: WholeNumber(-MAX_NICE, MAX_NICE),
+    PREEMPTIBLE_LABEL: WholeNumber(0, MAX_COUNT),
+    MINIMUM_LABEL: WholeNumber(0, MAX_COUNT),
+}
+FLAGS = (
+    "mesos-actor/every-host",
+    "mesos-actor/handles-drains",
+    "mesos-actor/joined-streams",
+    "mesos-actor/revocable",
+    "mesos-actor/stable-identities",
+    "mesos-actor/workers",
+)
+"""Only their presence counts."""
+NAMES = (
+    "mesos-actor/again",
+    "mesos-actor/commit",
+    "mesos-actor/cron",
+    "mesos-actor/executors",
+    "mesos-actor/kind",
+    "mesos-actor/parent",
+    "mesos-actor/request",
+    "mesos-actor/started-by",
+    "mesos-actor/workdirs",
+    "passed-variables",
+    "passed-variables-secret",
+    "slurm/mail",
+)
+"""Their values are only compared, looked up or shown, so every text is valid."""
+DOCUMENTS = ("mesos-actor/notify", "mesos-actor/output", "slurm/options", "slurm/request")
+"""Their formats belong to features, whose readers must expect any text."""
+
+
+def number_in(labels: Mapping[str, str], name: str) -> int | None:
+    """Return the value of the label `name`, a key of NUMBERS; None if the label is absent or invalid."""
+    text = labels.get(name)
+    return None if text is None else NUMBERS[name].parse(text)
+
+
+def labels_error(labels: Mapping[str, str], stored: Mapping[str, str] | None = None) -> str | None:
+    """Name the first label whose value has the wrong type, or return None. A value that is already `stored` passes,
+    because its job must be able to go on."""
+    for name, kind in NUMBERS.items():
+        is_new = name in labels and (stored is None or stored.get(name) != labels[name])
+        if is_new and (problem := kind.error(labels[name])):
+            return f"{name}: {problem}"
+    return None

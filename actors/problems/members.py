@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ...protocol.access import AGENT_USER, Access
 from ...protocol.messages.history import DAY_US
 from ..inspection.queries import View
 from ..leader_state.entries import FrameworkEntry
@@ -15,34 +14,36 @@ RENEWAL_GRACE_US = 7 * DAY_US
 
 
 def of_root_users(view: View) -> Iterator[Problem]:
-    """Yield a problem if somebody who is no operator can run tasks as root. Only operators are told."""
+    """Yield a problem if somebody who is no operator can run tasks as root or as the agents' user. Only operators
+    are told."""
     cluster = view.cluster
     access = cluster.access
     if not access.has(view.viewer.principal, "all"):
         return
 
     users = {row["name"] for row in cluster.keys.rows(view.now_us) if row["kind"] == "user" and row["source"] != "job"}
-    names = sorted(name for name in users if _may_be_root(access, name))
-    if not names:
+    root_hosts = sum("root" not in agent.info.unenforced for agent in cluster.agents.values())
+    names = sorted(name for name in users if access.may_be_root(name) and not access.has(name, "all"))
+    if not names or not cluster.agents:
         return
 
-    hosts = sum("root" not in agent.info.unenforced for agent in cluster.agents.values())
-    if hosts:
-        yield Problem(
-            kind="users-run-as-root",
-            severity="warning",
-            title=f"{counted(len(names), 'user')} can run tasks as root",
-            text=f"The tasks of {named(names)} can change any file on {counted(hosts, 'host')}.",
-            remedy="Create a Unix user for each team on the hosts, and allow the team no other Unix user.",
-            command=command("access", "set", "@TEAM", "--members", names[0], "--roles", "TEAM", "--users", "TEAM"),
-            count=len(names),
-        )
-
-
-def _may_be_root(access: Access, principal: str) -> bool:
-    if access.has(principal, "all"):
-        return False
-    return any(access.may_run_as(principal, user) for user in ("root", "0", AGENT_USER))
+    account = "root"
+    text = f"The tasks of {named(names)} can change any file on {counted(root_hosts, 'host')}."
+    remedy = "Create a Unix user for each team on the hosts, and allow the team no other Unix user."
+    if not root_hosts:
+        account = "the agents' user"
+        hosts = counted(len(cluster.agents), "host")
+        text = f"The tasks of {named(names)} can read and change the files of whoever runs the agent, on {hosts}."
+        remedy = f"Run the agents as root. {remedy}"
+    yield Problem(
+        kind="users-run-as-root",
+        severity="warning",
+        title=f"{counted(len(names), 'user')} can run tasks as {account}",
+        text=text,
+        remedy=remedy,
+        command=command("access", "set", "@TEAM", "--members", names[0], "--roles", "TEAM", "--users", "TEAM"),
+        count=len(names),
+    )
 
 
 def of_expired_users(view: View) -> Iterator[Problem]:

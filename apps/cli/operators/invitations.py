@@ -15,6 +15,7 @@ from typing import Annotated, Any
 import msgspec
 from typer import Argument, Option
 
+from ....features.job_client.shell.teams import add_member, warn_of_guest
 from ....protocol.errors import InvalidInput, Unanswered
 from ....protocol.keys import MAX_USES, UNKNOWN_INVITATION
 from ....protocol.messages.access import Invite, Join, PublishedKeys
@@ -63,14 +64,28 @@ def agent(uses: Uses = 1, expires: Expires = "1h", cluster: SecureConnection = C
 
 def user(
     name: Annotated[str, Argument(metavar="NAME", help="The user's name in the cluster.")],
+    team: Annotated[
+        str | None, Option(metavar="NAME", help="Make the user a member of this team, which is created if it is new.")
+    ] = None,
+    force: Annotated[
+        bool, Option("--force", help="Create the first team although others' jobs lose their role.")
+    ] = False,
     uses: Uses = 1,
     expires: Expires = "1d",  # type: ignore[assignment]
     key_expires: KeyExpires = None,
     cluster: SecureConnection = CLUSTER,
 ) -> None:
-    """Print the command that gives a user a key for this cluster."""
+    """Print the command that gives a user a key for this cluster.
+
+    With --team, the user's tasks run as the team's Unix user. Until the cluster has a team, the tasks of an invited
+    user run as whoever runs each agent, which may be root.
+    """
     if not name:
         fail("NAME is empty; give the user's name")
+    if team is not None:
+        add_member(cluster, team, name, may_create=True, force=force)
+    elif force:
+        fail("--force does nothing without --team; leave it out")
     _invite(name, uses, expires, cluster, key_expires or 0)
 
 
@@ -88,6 +103,9 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key
     token = cluster.call(ask)
     if name and all(row["source"] == "invitation" for row in cluster.query("keys", {"name": name, "kind": "user"})):
         warn_of_credentials(cluster, name)
+
+    if name:
+        warn_of_guest(cluster, name)
 
     where = f"Send this to {name}" if name else "Run this on the new host"
     if not _for_others(token.masters.split(",")):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Annotated
 
 from msgspec.structs import replace
@@ -13,10 +12,16 @@ from ....features.job_client.shell.access_warnings import (
     require_consent,
 )
 from ....features.job_client.shell.team_file import format_teams
-from ....features.job_client.shell.teams import ask_key_holders, ask_revocable_people, ask_teams, people_in, teams_order
-from ....protocol.access import GROUP_PREFIX, Access
-from ....protocol.messages.access import AccessRule, Teams
-from ....protocol.validation.access import changed_table
+from ....features.job_client.shell.teams import (
+    add_member,
+    ask_key_holders,
+    ask_revocable_people,
+    ask_teams,
+    people_in,
+    teams_order,
+    with_rules,
+)
+from ....protocol.access import Access
 from ....runtime.connection import Connection
 from ..options import CLUSTER, SecureConnection, Subcommands
 from ..output import fail, note
@@ -25,10 +30,6 @@ from .access import Force
 
 Member = Annotated[str, Argument(metavar="USER", help="The person's name in the cluster.")]
 INVITATION_S = 86_400
-
-
-def _with_rules(teams: Teams, rules: Iterable[AccessRule], removed: Iterable[str] = ()) -> Teams:
-    return replace(teams, table=changed_table(teams.table, rules, removed, teams.table.enforced))
 
 
 def show(cluster: Connection = CLUSTER) -> None:
@@ -42,19 +43,11 @@ def add(
     cluster: SecureConnection = CLUSTER,
 ) -> None:
     """Add a member to a team. If the member has no key yet, print the command with which the member joins."""
-    before = ask_teams(cluster)
-    name = GROUP_PREFIX + team.removeprefix(GROUP_PREFIX)
-    rule = next((rule for rule in before.table.rules if rule.name == name), None)
-    if rule is None:
-        fail(f"there is no team {team!r}; define it in a file for `apply`, or see: mesos-actor team show")
-
-    if user not in rule.members:
-        cluster.order(teams_order(before, _with_rules(before, [replace(rule, members=(*rule.members, user))])))
-    note(f"{user} is a member of {team}")
+    add_member(cluster, team, user)
     if user in ask_key_holders(cluster):
         note(f"{user} has a key or an invitation already. For another invitation: mesos-actor invite user {user}")
     else:
-        invitations.user(user, 1, INVITATION_S, cluster=cluster)
+        invitations.user(user, expires=INVITATION_S, cluster=cluster)
 
 
 def remove(user: Member, force: Force = False, cluster: SecureConnection = CLUSTER) -> None:
@@ -70,7 +63,7 @@ def remove(user: Member, force: Force = False, cluster: SecureConnection = CLUST
     if is_listed:
         groups = (rule for rule in before.table.rules if user in rule.members)
         smaller = [replace(rule, members=tuple(name for name in rule.members if name != user)) for rule in groups]
-        after = _with_rules(before, smaller, removed=[user])
+        after = with_rules(before, smaller, removed=[user])
         orphans = find_orphans(cluster, Access(before.table), Access(after.table))
         require_consent(orphans, is_given=force, other_way="Or end those jobs first: mesos-actor cancel JOB")
         cluster.order(teams_order(before, after))

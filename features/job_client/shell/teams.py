@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterable, Iterator
 
 import msgspec
+from msgspec.structs import replace
 
-from ....protocol.access import is_group
-from ....protocol.errors import MesosActorError
-from ....protocol.messages.access import AccessTable, ApplyTeams, Teams
-from ....protocol.ownership import TRUSTED
+from ....protocol.access import AGENT_USER, GROUP_PREFIX, Access, is_group
+from ....protocol.errors import InvalidInput, MesosActorError
+from ....protocol.ids import Principal, Role
+from ....protocol.messages.access import AccessRule, AccessTable, ApplyTeams, Teams
+from ....protocol.ownership import JOB_PRINCIPAL, TRUSTED
 from ....protocol.rows.jobs import Applied
-from ....protocol.validation.access import digest_of, quota_changes
+from ....protocol.validation.access import changed_table, digest_of, quota_changes
 from ....protocol.validation.quotas import INVALID
 from ....runtime.connection import Connection, new_id
 from ....runtime.progress import tell
-from .access_warnings import find_losses, require_consent, warn_of_agents
+from .access_warnings import find_losses, find_orphans, require_consent, warn_of_agents
 from .job_file import JobFile
 from .team_file import format_difference, read_teams
 
@@ -50,6 +53,75 @@ def ask_revocable_people(cluster: Connection) -> set[str]:
     rows = cluster.query("keys")
     inviters = {row["invited_by"] for row in rows if row["source"] == "invitation"} - TRUSTED
     return inviters | {row["name"] for row in rows if row["kind"] != "agent"}
+
+
+def with_rules(teams: Teams, rules: Iterable[AccessRule], removed: Iterable[str] = ()) -> Teams:
+    """Return the teams with `rules` added or replaced, and without the rules named in `removed`."""
+    return replace(teams, table=changed_table(teams.table, rules, removed, teams.table.enforced))
+
+
+def add_member(cluster: Connection, team: str, user: str, *, may_create: bool = False, force: bool = False) -> None:
+    """Make `user` a member of `team`. A new team gets the role and the Unix user of its name, and the first team turns
+    the access table on. Raises MesosActorError, also if jobs would lose their role and `force` is not set."""
+    team = team.removeprefix(GROUP_PREFIX)
+    before = ask_teams(cluster)
+    rule = next((rule for rule in before.table.rules if rule.name == GROUP_PREFIX + team), None)
+    if rule is not None:
+        if user not in rule.members:
+            larger = replace(rule, members=(*rule.members, Principal(user)))
+            cluster.order(teams_order(before, with_rules(before, [larger])))
+    elif may_create:
+        _create_team(cluster, before, team, Principal(user), force)
+    else:
+        raise MesosActorError(
+            f"there is no team {team!r}; define it in a file for `apply`, or see: mesos-actor team show"
+        )
+    tell(f"{user} is a member of {team}")
+
+
+def _create_team(cluster: Connection, before: Teams, team: str, member: Principal, force: bool) -> None:
+    if not re.fullmatch(r"[a-z_][a-z0-9_-]{0,31}", team) or team == "root":
+        raise InvalidInput(
+            f"--team: {team!r} cannot be a team's Unix user; choose a short name in lower case, not root"
+        )
+
+    # Only root can start a task as another user.
+    unix_user = AGENT_USER if _has_only_ordinary_agents(cluster) else team
+    rule = AccessRule(GROUP_PREFIX + team, (member,), (unix_user,), (Role(team),))
+    is_first = not before.table.rules
+    table = changed_table(before.table, [rule], (), before.table.enforced or is_first)
+    require_consent(find_orphans(cluster, Access(before.table), Access(table)), is_given=force)
+    cluster.order(teams_order(before, replace(before, table=table)))
+
+    if unix_user == team:
+        tell(f"the new team's tasks run as the Unix user {team}. On hosts that lack it, run: useradd --system {team}")
+    if is_first:
+        for name in sorted(ask_key_holders(cluster) - {member}):
+            if not name.startswith(JOB_PRINCIPAL):
+                tell(f"warning: {name} is in no team, and can start nothing until: mesos-actor team add {team} {name}")
+
+
+def _has_only_ordinary_agents(cluster: Connection) -> bool:
+    agents = [row for row in cluster.query("agents") if row["state"] != "gone"]
+    return bool(agents) and all("root" in row.get("unenforced", ()) for row in agents)
+
+
+def warn_of_guest(cluster: Connection, user: str) -> None:
+    """Say what an invited user can do, unless a team confines the user."""
+    row = cluster.query("access")[0]
+    access = Access(msgspec.convert({"rules": row["rules"], "enforced": row["enforced"]}, AccessTable))
+    if access.has(user, "all"):
+        return
+
+    if not access.may_run_as(user, ""):
+        tell(f"{user} is in no team, and can start nothing until: mesos-actor team add TEAM {user}")
+    elif access.may_be_root(user):
+        remedy = "give the team a Unix user of its own" if access.enforced else "invite with --team TEAM"
+        reach = "as root wherever root runs the agent, and can then read and change every file there"
+        if _has_only_ordinary_agents(cluster):
+            reach = "as whoever runs each agent, and can read and change that account's files"
+            remedy = f"run the agents as root, and {remedy}"
+        tell(f"warning: {user} can run commands {reach}; to prevent that, {remedy}")
 
 
 def apply_teams(cluster: Connection, source: JobFile, *, dry_run: bool, force: bool) -> Iterator[Applied]:

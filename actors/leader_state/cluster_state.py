@@ -61,13 +61,15 @@ from ..task_ports import port_owner
 from .audit_log import AuditLog
 from .change_log import ChangeLog
 from .entries import (
+    ENTRY_BYTES,
     AgentEntry,
     ExecutorEntry,
     FrameworkEntry,
     PrincipalUsage,
     Refusal,
     TaskEntry,
-    text_bytes,
+    past_bytes,
+    refusal_bytes,
     update_bytes,
 )
 from .framework_index import FrameworkIndex
@@ -88,8 +90,6 @@ MAX_MAIL = 4
 """Messages that wait for the scheduler of a dormant job. The senders of further ones repeat them."""
 MAX_MAILED_STATUSES = 2 * MAX_FEW
 """The same for the master's own news of tasks. Reconciliation tells the rest, but without their causes."""
-ENTRY_BYTES = 1_000
-"""The memory of a plain task or a refused launch."""
 Key = tuple[FrameworkId, AgentId, Role]
 K = TypeVar("K")
 V = TypeVar("V")
@@ -781,7 +781,7 @@ class ClusterState:
         """Remember a refused launch, for `why`."""
         framework.refusals.append(refusal)
         if framework.usage is not None:
-            self._add_past(framework.usage, _refusal_bytes(refusal))
+            self._add_past(framework.usage, refusal_bytes(refusal))
 
     def _add_past(self, usage: PrincipalUsage, size_bytes: int) -> None:
         """Count an ended task or a refusal. Above the limit, evict down to half, from the largest frameworks."""
@@ -792,7 +792,7 @@ class ClusterState:
             return
 
         sizes = {
-            framework: _past_bytes(framework)
+            framework: past_bytes(framework)
             for framework in (*self.frameworks.values(), *self.completed)
             if framework.usage is usage
         }
@@ -811,7 +811,7 @@ class ClusterState:
         tasks = framework.completed
         refusals = framework.refusals
         if refusals and (not tasks or refusals[0].time_us <= tasks[0].updated_us):
-            return _refusal_bytes(refusals.popleft())
+            return refusal_bytes(refusals.popleft())
 
         task = tasks.popleft()
         size_bytes = ENTRY_BYTES + task.size_bytes
@@ -888,15 +888,6 @@ class ClusterState:
             self._count_executor(framework, entry, -1)
             self.changes.note(("executor", agent.agent_id, framework, executor))
         return entry
-
-
-def _refusal_bytes(refusal: Refusal) -> int:
-    return ENTRY_BYTES + text_bytes(refusal.task_id) + text_bytes(refusal.text)
-
-
-def _past_bytes(framework: FrameworkEntry) -> int:
-    tasks_bytes = sum(ENTRY_BYTES + task.size_bytes for task in framework.completed)
-    return tasks_bytes + sum(map(_refusal_bytes, framework.refusals))
 
 
 def _discard(index: dict[K, dict[V, None]], key: K, value: V) -> None:

@@ -61,6 +61,8 @@ from ..task_history import Change, NamedChange, brief, with_killer
 from ..task_summary import TaskSummary
 from .key_table import KeyTable
 
+ENTRY_BYTES = 1_000
+"""The memory of a plain task or a refused launch."""
 MAX_REFUSALS = 100
 """Refused launches remembered for a framework; the oldest is forgotten."""
 MAX_DECLINES = 1_000
@@ -663,3 +665,12 @@ def users_of(agent: AgentEntry, volume: Resource, *, with_borrowers: bool = True
             for name, executor in executors.items()
             if uses(executor.info.resources, executor.info.command.mounts)
         )
+
+
+def refusal_bytes(refusal: Refusal) -> int:
+    return ENTRY_BYTES + text_bytes(refusal.task_id) + text_bytes(refusal.text)
+
+
+def past_bytes(framework: FrameworkEntry) -> int:
+    tasks_bytes = sum(ENTRY_BYTES + task.size_bytes for task in framework.completed)
+    return tasks_bytes + sum(map(refusal_bytes, framework.refusals))

@@ -92,6 +92,7 @@ from .actor import Actor, Context, anybody, handles
 from .agent_parts.agent_access import ACCESS_KEY, CLIENTS_KEY, AgentAccess, AgentKeys
 from .agent_parts.agent_resources import RESOURCES_KEY, AgentResources, VolumeSizes
 from .agent_parts.arrays import delete_ended
+from .agent_parts.checkpoints import Checkpoints
 from .agent_parts.checks import Checks
 from .agent_parts.client_requests import SANDBOX, ClientRequests, resolve_limited
 from .agent_parts.configuration import Configuration
@@ -170,7 +171,8 @@ class Agent(Actor):
         self.reports = StatusUpdates(settings, self.registration, self.streams, self.workload, self._parts)
         self.conditions = Conditions(self._report_conditions)
         sizes = VolumeSizes(settings, self.workload, self._report_conditions)
-        self.resources = AgentResources(settings, self.registration, self.workload, self.conditions, sizes)
+        self.resources = AgentResources(settings, self.registration, self.workload, self.conditions, sizes, self._parts)
+        self.checkpoints = Checkpoints(settings, self.registration, self.workload, self.conditions)
         self.syncs = FileSyncs(settings.boot_id, self.registration, self.resources, self.conditions)
         self.gpu_use = GpuUse(settings, self.registration, self.streams, self.workload)
         self.requests = ClientRequests(self.workload, self.gpu_use, settings.gc_delay_ms)
@@ -182,7 +184,7 @@ class Agent(Actor):
         self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources, self.uptime)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
         self.configuration = Configuration(
-            settings.hostname, self.registration, self.reports, self.sessions, self.workload
+            settings.hostname, self.registration, self.reports, self.sessions, self.workload, self.checkpoints
         )
         self.tasks = Tasks(
             settings,
@@ -258,6 +260,7 @@ class Agent(Actor):
     def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
         self.workload.counters.executor_directory_max_allowed_age_secs = settings.gc_delay_ms / 1_000
         self.requests.kept_ms = settings.gc_delay_ms
+        self.checkpoints.kept_ms = settings.gc_delay_ms
         self.disk.low_bytes = settings.disk_low_bytes
         self.workload.ended.limit = settings.max_completed_tasks
         self.streams.set_retries(settings.update_retry_ms * 1_000, settings.update_retry_max_ms * 1_000)
@@ -398,8 +401,9 @@ class Agent(Actor):
             resource_state=self.resources.state(),
             image_types=settings.image_types,
             saves_results=self._keeper is not None,
-            has_unsaved_results=bool(self.unsaved_results),
+            has_unsaved_results=self.has_unsaved_files,
             keys_digest=self.keys.digest,
+            has_checkpoints=self.checkpoints.announce(),
         )
 
     def _has_lost_launcher(self, ctx: Context) -> bool:
@@ -492,7 +496,7 @@ class Agent(Actor):
             volumes=self.resources.sizes.report(),
             keys_digest=self.keys.digest,
             leaving=self.workload.serving(leaving=True),
-            has_unsaved_results=bool(self.unsaved_results),
+            has_unsaved_results=self.has_unsaved_files,
             slow_starts=self.workload.slow_starts(chain.from_iterable(self._slow_containers.values())),
             idle_tasks=self.idle_limits.warned_tasks(),
         )
@@ -613,6 +617,11 @@ class Agent(Actor):
     @property
     def unsaved_results(self) -> Collection[ContainerId]:
         return () if self._keeper is None else self._keeper.unsaved()
+
+    @property
+    def has_unsaved_files(self) -> bool:
+        """Whether a removal without a drain would lose output files or checkpoints."""
+        return bool(self.unsaved_results) or self.checkpoints.has_unfinished
 
     def _unfetched_results(self) -> tuple[ContainerId, ...]:
         return () if self._keeper is None else tuple(self._keeper.unfetched())

@@ -58,6 +58,8 @@ Event = Literal[
     "container_exited",  # the `ContainerExited`, possibly more than once
     "framework_left",  # none; nothing of a removed framework runs here any more
     "vacating",  # the leader's `Vacate`
+    "transfer_reported",  # the port's `TransferReport` about anything but the move of a volume
+    "checkpoint_tended",  # the port's `VolumeTended` about a checkpoint's directory
     "sandboxes_removed",  # their containers' ids
 ]
 

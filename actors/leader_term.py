@@ -12,6 +12,7 @@ from ..protocol.errors import InternalError
 from ..protocol.ids import Address, Node
 from ..protocol.job_keys import LIMITED_PRINCIPAL
 from ..protocol.messages.base import Message
+from ..protocol.messages.checkpoints import QUERY as CHECKPOINTS_QUERY
 from ..protocol.messages.registry import AppendAudit, FrameworkRecord, Leading, ProposalRefused
 from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import SCHEDULERS_PRINCIPAL
@@ -24,10 +25,12 @@ from .access.logins import Logins
 from .access.secrets import Secrets
 from .actor import SECOND_US, Actor, Context
 from .inspection.journal_writer import JournalWriter
+from .inspection.queries import number_position
 from .leader_state.consistency import contradictions
 from .leader_state.registry_client import COLLECT_INTERVAL_US, PendingRequest, RegistryClient
 from .leader_state.term_tables import TermPart, TermTables
 from .master_parts.changes import Watchers
+from .master_parts.checkpoints import Checkpoints
 from .master_parts.frameworks import Frameworks
 from .master_parts.given_ports import GivenPorts
 from .master_parts.image_lookups import ImageLookups
@@ -122,6 +125,7 @@ class LeaderTerm:
             self.operations,
             self.restores,
         )
+        self.checkpoints = Checkpoints(tables)
         self.registration_parts = RegistrationParts(tables, self.agents, self.authorizer)
 
         self.operators = Operators(tables, self.registry, self.offers, self.failures)
@@ -161,6 +165,7 @@ class LeaderTerm:
         for create in extensions:
             self.extensions.add(create(self))
 
+        self.operators.add_query(CHECKPOINTS_QUERY, (self.checkpoints.query, number_position))
         kernel_parts = [part for part in vars(self).values() if isinstance(part, TermPart)]
         self.composition.add(
             [*kernel_parts, *self.extensions.parts],

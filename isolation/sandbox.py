@@ -43,6 +43,7 @@ from ..protocol.ports import Outlet
 from ..protocol.senders import Sender, may_send
 from ..protocol.shared_reads import read_whole_files, with_others
 from ..runtime.removal_text import removal_error
+from .checkpoint_links import find_link
 from .curve_files import CurveFiles
 from .directory_pages import DirectoryPages
 from .empty_sandboxes import find_tombstone
@@ -121,12 +122,22 @@ def _list_page(sandbox: str, path: str, limit: int, after: bytes) -> tuple[tuple
         for name in page:
             with contextlib.suppress(FileNotFoundError):  # removed during the listing
                 found.append(_entry(name, os.lstat(name, dir_fd=directory)))
+
+    link = find_link(sandbox) if os.path.normpath(path) == "." else None
+    if link is not None:
+        folder = _entry(link.name.encode(), os.lstat(link.directory))
+        found = [folder if entry.name == link.name else entry for entry in found]
     return tuple(found), page[-1] if len(page) == limit else b""
 
 
 def _opened(sandbox: str, path: str, flags: int) -> contextlib.AbstractContextManager[int]:
     if "\0" in path:
         raise ValueError(path)
+    link = find_link(sandbox)
+    first, _, rest = os.path.normpath(path).partition("/")
+    if link is not None and first == link.name:
+        sandbox = link.directory
+        path = rest or "."
     with closed_after(os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)) as top:
         return closed_after(open_inside(top, path, flags, INNER_LINKS, sandbox))
 

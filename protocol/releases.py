@@ -18,7 +18,15 @@ import msgspec
 
 from mesos_actor._version import __version__
 
-ADDITIONS: frozenset[str] = frozenset({"TransferJob.takes_user_of_role"})
+ADDITIONS: frozenset[str] = frozenset(
+    {
+        "CheckpointRecord",
+        "Command.checkpoint",
+        "TaskSpec.checkpoint",
+        "TaskSpec.checkpoint_wait",
+        "TransferJob.takes_user_of_role",
+    }
+)
 """The stored classes and fields that are new in this release, such as `PoolRecord` or `Shape.umask`. It is emptied when
 the work on the next release begins. tests/release/test_compatibility.py fails if one is missing."""
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, local
+from ...protocol.messages import checkpoints
 from ...protocol.messages.containers import KillContainer, LaunchContainer
 from ...protocol.messages.operations import (
     UNMEASURED,
@@ -37,7 +38,7 @@ from ...protocol.resources.operations import apply, as_declared, checkpointed
 from ...protocol.senders import Sender
 from ...protocol.validation.mounts import mounts_of
 from ..actor import SECOND_US, Context, handles
-from ..composition import timer
+from ..composition import Composition, timer
 from ..conditions import Conditions
 from ..reservations.ledger import remembered
 from ..settings import AgentSettings
@@ -243,7 +244,9 @@ class AgentResources:
         workload: Workload,
         conditions: Conditions,
         sizes: VolumeSizes,
+        composition: Composition,
     ) -> None:
+        self._composition = composition
         self.sizes = sizes
         self._registration = registration
         self._workload = workload
@@ -378,7 +381,9 @@ class AgentResources:
         action = message.request.action
         directory = message.request.directory
         record = self.record
-        if action == "measure":
+        if directory.role == checkpoints.ROLE:
+            self._composition.emit("checkpoint_tended", ctx, message)
+        elif action == "measure":
             self.sizes.on_measured(ctx, message)
         elif action == "limit":
             if message.error:
@@ -413,7 +418,9 @@ class AgentResources:
 
     @handles(TransferReport, sender=Sender.PORT)
     def on_transfer_report(self, ctx: Context, _sender: Address, message: TransferReport) -> None:
-        if self._registration.connected:
+        if all(move.move_id != message.move_id for move in self.record.moves):
+            self._composition.emit("transfer_reported", ctx, message)
+        elif self._registration.connected:
             ctx.send(self._registration.master, message)
 
     # -- containers

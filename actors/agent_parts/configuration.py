@@ -1,5 +1,6 @@
 """Holds a task's launch until its init steps have finished, the services that it names are known, and its templates are
-rendered. Then keeps the files of its templates up to date, and reports when the task must be replaced.
+rendered; checkpoints.py may hold it further. Then keeps the files of its templates up to date, and reports when
+the task must be replaced.
 
 A held launch is only in memory: a restarted agent drops the task like any other that has not started. The task is
 persisted again with its variables replaced, and with the digests and endpoints that it was given. So exec sessions and
@@ -31,8 +32,8 @@ from ...protocol.validation.rules import command_error
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
 from ..endpoint_list import Endpoint, EndpointList, addresses_in
+from .checkpoints import Checkpoints
 from .exec_sessions import ExecSessions
-from .launches import CONTAINERIZER
 from .registration import Registration
 from .status_updates import StatusUpdates
 from .workload import TaskRun, Workload
@@ -91,7 +92,9 @@ class Configuration:
         reports: StatusUpdates,
         sessions: ExecSessions,
         workload: Workload,
+        checkpoints: Checkpoints,
     ) -> None:
+        self._checkpoints = checkpoints
         self._hostname = hostname
         self._registration = registration
         self._reports = reports
@@ -182,7 +185,7 @@ class Configuration:
         files = (Uri(template.path.rpartition("/")[2], template.path, data=text.encode()) for template, text in pairs)
         uris = (*launch.command.uris, *files)
         command = replace(launch.command, argv=entry.command.argv, env=entry.command.env, uris=uris, templates=())
-        ctx.send(CONTAINERIZER, replace(launch, command=command))
+        self._checkpoints.launch(ctx, run, replace(launch, command=command))
         if not entry.services:
             del self._entries[run.container_id]
 

@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ...protocol.ids import Address, ContainerId, local
+from ...protocol.messages.checkpoints import directory_of
 from ...protocol.messages.containers import (
     STREAMS,
     ContainerExited,
@@ -116,6 +117,8 @@ class FileSyncs:
         definition = container.task if isinstance(container, TaskRun) else container.info
         assert definition.command is not None
         volumes = self._resources.writable_volumes(definition.command, definition.resources)
+        if isinstance(container, TaskRun) and container.checkpoint_key:
+            volumes += (directory_of(container.checkpoint_key),)
         group_container = container.group_container if isinstance(container, TaskRun) else ContainerId("")
         wait_us = SHARE_US if isinstance(container, TaskRun) and container.handed_over_us else 0
         request = SyncFiles(

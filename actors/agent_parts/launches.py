@@ -106,6 +106,8 @@ def task_error(task: Task) -> str | None:
         problem = id_error(task.executor.executor_id)
         if task.executor.command.expands or task.executor.command.templates:
             problem = "An executor's command cannot have 'expands' or 'templates'"
+        if task.executor.command.checkpoint is not None:
+            problem = "An executor's command cannot have a 'checkpoint'"
     return problem
 
 
@@ -296,7 +298,8 @@ def failure_outcome(failed: ContainerFailed, killed: bool) -> TaskOutcome:
         return TaskOutcome(TaskState.KILLED, Reason.TASK_KILLED_DURING_LAUNCH, failed.text)
     reason = _FAILURES.get(failed.reason, Reason.CONTAINER_LAUNCH_FAILED)
     # Not the task's fault, so another agent can run it. (If the task itself fills the disk: `fetch-full`.)
-    state = TaskState.DROPPED if failed.reason in ("host", "expired", "full", "port") else TaskState.FAILED
+    is_dropped = failed.reason in ("host", "expired", "full", "port", "checkpoint")
+    state = TaskState.DROPPED if is_dropped else TaskState.FAILED
     notice = Notice.LAUNCH_EXPIRED if failed.reason == "expired" else Notice.NONE
     return TaskOutcome(state, reason, failed.text, notice=notice, taken_port=failed.port)
 

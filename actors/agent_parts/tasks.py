@@ -320,7 +320,8 @@ class Tasks:
         command = as_user(task.command, framework.info)
         launch = self._container_launch(ctx, framework, order, run, command)
         group = order.tasks if task.group else ()
-        if command.expands or command.templates or (group and any(member.init for member in group)):
+        has_init_steps = bool(group) and any(member.init for member in group)
+        if command.expands or command.templates or command.checkpoint or has_init_steps:
             self.configuration.hold(ctx, run, launch, group)
         elif is_on_disk:
             ctx.send_at_once(CONTAINERIZER, launch)  # it need not wait for a sync

@@ -35,6 +35,7 @@ from ...protocol.ids import (
 from ...protocol.messages.agents import MAX_SLOW_STARTS, ExecutorReport, SlowStart
 from ...protocol.messages.base import Message, Record
 from ...protocol.messages.bounds import MAX_CONDITION_TEXT, MAX_FEW
+from ...protocol.messages.checkpoints import key_of
 from ...protocol.messages.containers import ContainerExited, LaunchContainer, SlowContainer, UpdateContainer
 from ...protocol.messages.history import LaunchOrigin
 from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord, task_key
@@ -298,6 +299,12 @@ class TaskRun(msgspec.Struct, eq=False):
         )
         ctx.persist(self.record_key, record)
         self.may_be_saved = True
+
+    @property
+    def checkpoint_key(self) -> str:
+        """The key of its checkpoint folder; empty if it has none."""
+        command = self.task.command
+        return "" if command is None or command.checkpoint is None else key_of(self.role, command.checkpoint.line)
 
     def held_until_us(self, now_us: int) -> int:
         """The time for its updates and its usage, so that two tasks are never charged for the same resources."""

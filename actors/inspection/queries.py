@@ -417,6 +417,9 @@ def _add_live_state(view: View, framework: FrameworkEntry, row: JobRow) -> None:
             row["slow_stop"] = progress.slow_stop
         if progress.scaling is not None:
             row["scale"] = _scale_state(progress.scaling, progress.faults)
+        for fault in progress.faults:
+            if fault.kind == "checkpoint":
+                row["checkpoint_wait"] = fault.text
         if progress.paused:
             row["paused"] = progress.paused
             row["start_us"] = progress.next_run_us

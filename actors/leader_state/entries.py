@@ -344,6 +344,7 @@ class AgentEntry(msgspec.Struct, eq=False):
     drained: bool = False
     #: as in RegisterAgent
     saves_results: bool = False
+    has_checkpoints: bool = False
     has_unsaved_results: bool = False
     key_id: str = ""
     #: the `problem` of its last Vacated

@@ -28,6 +28,7 @@ FAULT_GRACE_US: dict[FaultKind, int] = {
     "unplaced": 5 * SECOND_US,
     "stranded": 5 * SECOND_US,
     "mount-missing": 10 * SECOND_US,
+    "checkpoint": 15 * SECOND_US,
     "held-back": 15 * SECOND_US,
     "not-scaling": 15 * SECOND_US,
     "unready": 30 * SECOND_US,
@@ -318,6 +319,11 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
             if fault.text:
                 text += f" The job starts only together with the minimum of its services: {quoted(fault.text)}."
             remedy = "See why no host fits. Then ask for less, or add hosts."
+            line = why
+        case "checkpoint":
+            title = f"{name} waits for a checkpoint"
+            text = sentence(fault.text)
+            remedy = "Bring the host back. To start without the checkpoint, cancel the job and rerun it --from-scratch."
             line = why
         case "held-back":
             title = f"The update of {name} waits"

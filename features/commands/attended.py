@@ -106,7 +106,8 @@ class AttendedEngine(Engine, Observer):
         self._proceed()
 
     def on_rows(self, result: QueryResult) -> None:
-        self._waits.on_rows(result.rows)
+        if not self._take_finding(result):
+            self._waits.on_rows(result.rows)
 
     def on_timer(self, name: str) -> None:
         if name == WAITS:

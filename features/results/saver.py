@@ -284,8 +284,10 @@ class Saver(ResultKeeper):
         awaits_history = self._accountant.enabled and not self._accountant.is_settled
         if awaits_history and ctx.now_us - self._last_end_us < HISTORY_PATIENCE_US:
             return
-        if order.emptied_us and self._agent.registration.connected:
-            ctx.send(self._agent.registration.master, Vacated(order.emptied_us, self._describe_problems()))
+        checkpoints = self._agent.checkpoints
+        if order.emptied_us and self._agent.registration.connected and not checkpoints.delays_drain:
+            problem = self._describe_problems() or checkpoints.evacuation or ""
+            ctx.send(self._agent.registration.master, Vacated(order.emptied_us, problem))
             if self._has_progress_record:
                 ctx.persist(PROGRESS_KEY, None)
                 self._has_progress_record = False

@@ -30,6 +30,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer, Usage
 from ...protocol.ports import TimerHandle
+from ..checkpoint_links import find_link
 from ..images.directory import Parts, Tree
 from ..images.errors import FULL_ERRNOS
 from ..inside import closed_after, open_inside
@@ -139,6 +140,7 @@ class _Tracked(msgspec.Struct):
     used_bytes: int = 0
     """Usage at the last check."""
     looks: int = 0
+    checkpoint: DiskUsage = DiskUsage(0, 0)
     layer: DiskUsage = DiskUsage(0, 0)
     """The growth of its writable layer at the last check."""
 
@@ -293,11 +295,11 @@ class DiskIsolator(BaseIsolator):
         due = (record for record in records if record.container_id in self._due)
         with_images = [record.container_id for record in due if record.layer_start_bytes is not None]
         if not with_images:
-            self._check_sandboxes()
+            self._check_checkpoints()
             return
 
         self._round = Round(ScanTarget(name, writable_layer_of(self._work_dir, name), 0) for name in with_images)
-        self._round.run(self._schedule, lambda look: self._record_layer(*look), self._check_sandboxes)
+        self._round.run(self._schedule, lambda look: self._record_layer(*look), self._check_checkpoints)
 
     def _record_layer(self, container_id: ContainerId, usage: DiskUsage) -> None:
         with self._lock:
@@ -306,6 +308,23 @@ class DiskIsolator(BaseIsolator):
                 grown_bytes = max(0, usage.used_bytes - (kept.record.layer_start_bytes or 0))
                 biggest_bytes = usage.biggest_bytes if usage.biggest_bytes <= grown_bytes else 0  # or the image's own
                 kept.layer = DiskUsage(grown_bytes, usage.entries, usage.incomplete, f"/{usage.biggest}", biggest_bytes)
+
+    def _check_checkpoints(self) -> None:
+        with self._lock:
+            records = [kept.record for name, kept in self._tracked.items() if name in self._due]
+        links = {record.container_id: find_link(os.fsdecode(record.sandbox)) for record in records}
+        targets = [ScanTarget(name, link.directory, 0) for name, link in links.items() if link is not None]
+        if not targets:
+            self._check_sandboxes()
+            return
+
+        self._round = Round(targets)
+        self._round.run(self._schedule, lambda look: self._record_checkpoint(*look), self._check_sandboxes)
+
+    def _record_checkpoint(self, container_id: ContainerId, usage: DiskUsage) -> None:
+        with self._lock:
+            if container_id in self._tracked:
+                self._tracked[container_id].checkpoint = usage
 
     def _check_sandboxes(self) -> None:
         with self._lock:
@@ -334,7 +353,7 @@ class DiskIsolator(BaseIsolator):
             kept = self._tracked.get(container_id)
             if kept is None or not self._is_watched(kept):
                 return
-            usage += kept.layer
+            usage += kept.layer + kept.checkpoint
             self._pacer.note(container_id, usage, self._schedule.now_s())
             kept.used_bytes = usage.used_bytes
             self._lower(kept, usage)

@@ -15,6 +15,8 @@ from pathlib import Path
 from ...protocol.errors import ConfigError, InvalidInput
 from ...protocol.ids import Address, Principal
 from ...protocol.messages.base import Message
+from ...protocol.messages.checkpoints import ROLE as CHECKPOINTS
+from ...protocol.messages.checkpoints import DirectoriesMerged, MergeDirectories
 from ...protocol.messages.operations import TendVolume, VolumeTended
 from ...protocol.ports import Outlet
 from ...protocol.resources.bundle import Resources
@@ -25,10 +27,11 @@ from ..inside import closed_after, remove_tree
 from ..pipeline.threads import Threads
 from ..pipeline.volumes import directory_of
 from .limit import FIRST_VOLUME_PROJECT, HEADROOM_BYTES, LAST_VOLUME_PROJECT
+from .merging import merge_directories
 from .quota import ProjectQuotas, QuotaError
 from .usage import measured
 
-ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT}
+ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT, MergeDirectories: Sender.PORT}
 
 
 def check_disks(declared: Resources) -> None:
@@ -57,18 +60,36 @@ class VolumesPort:
         self._threads = Threads(1, "volumes")  # the port may have been closed before
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        if not (may_send(ACCEPTS, principal, message) and isinstance(message, TendVolume)):
+        if not (may_send(ACCEPTS, principal, message) and isinstance(message, TendVolume | MergeDirectories)):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+        elif isinstance(message, MergeDirectories):
+            self._threads.run(
+                partial(self._merge, message), partial(self._outlet.send, sender), message.target.volume_id
+            )
         elif message.action in ("create", "limit"):
             self._answer(sender, self._tend(message))
         elif message not in self._busy:
             self._busy.add(message)
             queue = f"{message.action} {message.directory.role.partition('/')[0]}"
+            if message.directory.role == CHECKPOINTS:  # behind a merge that an earlier agent has asked for
+                queue = message.directory.volume_id
             self._threads.run(partial(self._tend, message), partial(self._answer, sender), queue)
 
     def _answer(self, agent: Address, answer: VolumeTended) -> None:
         self._busy.discard(answer.request)
         self._outlet.send(agent, answer)
+
+    def _merge(self, request: MergeDirectories) -> DirectoriesMerged:
+        error = self._tend(TendVolume("create", request.target)).error
+        if error:
+            return DirectoriesMerged(request.target, error)
+
+        try:
+            sources = [directory_of(self._work_dir, source) for source in request.sources]
+            merge_directories(directory_of(self._work_dir, request.target), sources)
+        except (InvalidInput, OSError) as failure:
+            return DirectoriesMerged(request.target, str(failure))
+        return DirectoriesMerged(request.target)
 
     def _tend(self, request: TendVolume) -> VolumeTended:
         try:
@@ -81,7 +102,7 @@ class VolumesPort:
             elif request.action == "create":
                 for folder in (*reversed(path.parents[:3]), path):  # not the disk itself, which must exist
                     if not folder.is_dir():
-                        folder.mkdir(mode=0o700 if folder == path else 0o711)
+                        folder.mkdir(mode=0o700 if folder == path else 0o711, exist_ok=True)
                         sync_directory(folder.parent)
             elif os.path.lexists(path):
                 if not remove_tree(path, lambda: self._threads.is_closed):

@@ -53,7 +53,7 @@ from .isolator import Contribution, Isolation, IsolatorError, context_of
 from .own_view import AccountFiles, has_own_mounts_on_host, with_own_cgroup
 from .paths import make_sandbox, sandbox_of
 from .records import ExecContexts
-from .volumes import link_volumes, make_group_volumes
+from .volumes import link_volumes, make_group_volumes, prepare_checkpoint
 
 MAX_QUICK_FILES = 4
 MAX_QUICK_FILE_BYTES = 64 << 10
@@ -149,7 +149,7 @@ class Preparation:
 
     def is_slow(self, launch: LaunchContainer) -> bool:
         """Whether the launch must be prepared on a thread. A running task can hold a volume's lock for any time."""
-        if any(launch.team_name or volume.directory.root for volume in launch.volumes):
+        if launch.command.checkpoint or any(launch.team_name or volume.directory.root for volume in launch.volumes):
             return True
 
         container = launch.command.container
@@ -197,6 +197,11 @@ class Preparation:
                 make_group_volumes(launch, sandbox.path)
             except (CommandError, InvalidInput, OSError) as error:
                 raise IsolatorError("sandbox", f"group_volumes: {error}") from None
+        if launch.command.checkpoint is not None:
+            try:
+                prepare_checkpoint(launch, sandbox.path)
+            except (InvalidInput, OSError) as error:
+                raise IsolatorError("sandbox", f"checkpoint: {error}") from None
         if launch.volumes and not launch.command.image:
             try:
                 link_volumes(launch, sandbox.path)

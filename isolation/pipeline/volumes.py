@@ -12,10 +12,13 @@ from pathlib import Path
 from urllib.parse import quote
 
 from ...protocol.errors import InvalidInput
+from ...protocol.messages.checkpoints import ROLE as CHECKPOINTS
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.operations import BoundVolume, VolumeDirectory
 from ...protocol.messages.values import GroupVolume
+from ..checkpoint_links import CheckpointLink, write_link
 from ..inside import open_inside
+from ..launcher.output_note import add_warning
 from .command import host_identity
 from .paths import directory_name
 
@@ -87,6 +90,20 @@ def sandbox_owner(sandbox: str) -> tuple[int, int] | None:
     """The user and group of a sandbox; None if this process cannot give files away. Raises OSError."""
     about = Path(sandbox).stat()
     return (about.st_uid, about.st_gid) if os.geteuid() == 0 else None
+
+
+def prepare_checkpoint(launch: LaunchContainer, sandbox: str) -> None:
+    """Note the launch's checkpoint folder, and keep its name free in the sandbox. Raises InvalidInput, OSError."""
+    (volume,) = (volume for volume in launch.volumes if volume.directory.role == CHECKPOINTS)
+    write_link(sandbox, CheckpointLink(volume.path, str(directory_of(Path(sandbox).parents[2], volume.directory))))
+
+    sent = Path(sandbox, directory_name("path", volume.path))
+    if os.path.lexists(sent):
+        sent.rename(f"{sent}.sent")
+        add_warning(
+            sandbox,
+            f"{volume.path} is the checkpoint folder, so what was sent under that name is in {volume.path}.sent",
+        )
 
 
 def link_volumes(launch: LaunchContainer, sandbox: str) -> None:

@@ -18,6 +18,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId, FrameworkId
 from ...protocol.messages.containers import CollectGarbage, GarbageCollected, MakeRoom, RoomMade
 from ...protocol.retention import HEADROOM_MIN_AGE_S, HEADROOM_SHARE, Action, decide_what_goes, wanted_room
+from ..checkpoint_links import remove_link
 from ..curve_files import CurveFiles
 from ..disk.space import space_of
 from ..disk.usage import DiskUsage, DiskWalk
@@ -215,6 +216,8 @@ class Collector:
             self.removals.save()
 
         CurveFiles(self._work_dir).remove(path)
+        with contextlib.suppress(OSError):  # a note without its sandbox is never read
+            remove_link(path)
         is_gone = remove_tree(Path(path), self.stop.is_set)
         if not is_gone:
             self.errors.append(path)

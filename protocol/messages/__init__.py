@@ -36,6 +36,7 @@ def __getattr__(name: str) -> Any:
     from . import (
         access,
         agents,
+        checkpoints,
         clients,
         containers,
         ended_jobs,
@@ -64,7 +65,7 @@ def __getattr__(name: str) -> Any:
     modules = (
         *(scheduler, agents, executors, containers, registry, raft, questions, clients, hosts, quotas, access),
         *(events, operations, watching, history, ended_jobs, jobs, lane, records),
-        *(http, page, exec_sessions, reload, health),
+        *(http, page, exec_sessions, reload, health, checkpoints),
         *(values.tasks, values.commands, values.containers, values.statuses, values.offers),
     )
     root = Message if name == "MESSAGES" else Record

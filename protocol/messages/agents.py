@@ -78,6 +78,8 @@ class RegisterAgent(Message, frozen=True):
     """As in Pong."""
     key_id: Id[str] = ""
     """Filled in by the leader: as in AgentRecord."""
+    has_checkpoints: bool = False
+    """Whether a CheckpointReport with parts follows."""
 
 
 class RegistrationPart(Message, frozen=True):

@@ -273,7 +273,7 @@ class ContainerFailed(Message, frozen=True):
     """The command never ran. `reason`: `fetch` (a URI), `sandbox` (directory, file), `spawn` (exec failed, or a limit
     cannot be enforced), `full` (disk full), `fetch-full` (disk full while fetching), `processors` (too few left to pin,
     or none left to share), `host` (the host cannot launch anything now), `port` (its `port` is in use), `expired`
-    (the host lost touch with the leader during the launch)."""
+    (the host lost touch with the leader during the launch), `checkpoint` (its checkpoint has not arrived)."""
 
     container_id: ContainerId
     reason: str

@@ -290,6 +290,7 @@ FaultKind = Literal[
     "mount-missing",
     "crashing",
     "held-back",
+    "checkpoint",
 ]
 
 

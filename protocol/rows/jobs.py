@@ -137,6 +137,8 @@ class JobRow(JobStanding):
     """Why a batch starts nothing by its own wish: `held`, `starts later`, `waits for job 7`."""
     start_us: NotRequired[int]
     """With `paused`: its start time, or 0."""
+    checkpoint_wait: NotRequired[str]
+    """Which instance of a batch cannot get its checkpoint now, and why."""
     rerun_as: NotRequired[int]
     """In `jobs`: the number of the batch that has run it again."""
     queue: NotRequired[QueueRow]

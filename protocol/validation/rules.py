@@ -275,6 +275,13 @@ def _program_error(command: Command, whose: str) -> str | None:
     return None
 
 
+def checkpoint_error(name: str) -> str | None:
+    """Why a checkpoint folder cannot have this name; None if it can."""
+    if not re.fullmatch(r"\w[\w.-]{0,99}", name, re.ASCII) or name.partition(".")[0] in ("stdout", "stderr"):
+        return f"{shown(name)} is not the name of a folder at the top of the sandbox; give one such as checkpoints"
+    return None
+
+
 def _surroundings_error(command: Command, whose: str) -> str | None:
     if command.user and not _USER(command.user):
         return f"{whose} has an invalid 'user' {shown(command.user)}: give the name of a Unix user"
@@ -284,6 +291,8 @@ def _surroundings_error(command: Command, whose: str) -> str | None:
         return f"{whose} has invalid 'secrets': {problem}"
     if command.templates and (problem := templates_error(command.templates)):
         return f"{whose} has an invalid template: {problem}"
+    if command.checkpoint is not None and (problem := checkpoint_error(command.checkpoint.path)):
+        return f"{whose} has an invalid checkpoint: {problem}"
     if problem := _cwd_error(command.cwd):
         return f"{whose} has an invalid working directory: {problem}"
     if len(command.uris) > MAX_URIS:

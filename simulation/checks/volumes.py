@@ -5,6 +5,7 @@ from __future__ import annotations
 from ...actors.agent_parts.workload import TaskRun
 from ...features.jobs.service.scheduler import Service
 from ...protocol.messages.base import Message
+from ...protocol.messages.checkpoints import ROLE as CHECKPOINTS
 from ...protocol.messages.containers import ContainerExited, LaunchContainer
 from ...protocol.messages.operations import ApplyOperations, OperationUpdate, TendVolume, VolumeDirectory
 from ...protocol.messages.values import RLimit
@@ -96,6 +97,9 @@ class VolumesHaveOneOwner(ClusterInvariant):
         others = [container.launch for container in machine.survivors.containers.values() if not container.ended]
         for volume in launch.volumes:
             directory = volume.directory
+            if directory.role == CHECKPOINTS:
+                self._judge_checkpoint(launch, directory, others)
+                continue
             if owner is not None and not Resources.of(disk=1, role=directory.role).for_role(owner.role):
                 self.fail(f"{launch.container_id} of role {owner.role} gets {directory}")
             for other in () if volume.shared or volume.borrowed else others:
@@ -104,6 +108,15 @@ class VolumesHaveOneOwner(ClusterInvariant):
                     self.fail(f"{launch.container_id} gets {directory}, which {other.container_id} still has")
             if isinstance(owner, TaskRun) and isinstance(self.author_of(launch.framework_id), Service):
                 self._judge_return(machine, directory)
+
+    def _judge_checkpoint(
+        self, launch: LaunchContainer, directory: VolumeDirectory, others: list[LaunchContainer]
+    ) -> None:
+        """Only the ranks of one attempt share a checkpoint folder."""
+        for other in others:
+            is_peer = (other.framework_id, other.command.checkpoint) == (launch.framework_id, launch.command.checkpoint)
+            if not is_peer and any(bound.directory == directory for bound in other.volumes):
+                self.fail(f"{launch.container_id} gets the checkpoint folder that {other.container_id} still has")
 
     def _judge_return(self, machine: SimAgent, directory: VolumeDirectory) -> None:
         key = (directory.role, directory.volume_id)

@@ -35,6 +35,7 @@ from ..world.agent_ports import (
     Probes,
     passes_by_default,
 )
+from ..world.checkpoints import FakeCheckpoints
 from ..world.commands import Run, run_of
 from ..world.containers import FakeContainerizer, FakeSandbox, FakeSync, Fate, Survivors
 from ..world.faults import ISOLATION
@@ -160,11 +161,16 @@ class SimAgent:
         self.host.add_port("exec", lambda: FakeExec(self._signal))
         self.volumes: dict[VolumeDirectory, int] = {}
         """The directories of persistent volumes, with the bytes in each."""
-        self.host.add_port("volumes", lambda: FakeVolumes(self.volumes))
+        self.checkpoints = FakeCheckpoints()
+        """What is in its checkpoint folders."""
+        self.host.add_port("volumes", lambda: FakeVolumes(self.volumes, self.checkpoints))
         self.arrivals: list[Arrival] = []
         """The copies of volumes that moves have brought to the machine."""
         self.host.add_port(
-            "transfers", lambda: FakeTransfers(self.arrivals, lambda: world.now_us, lambda: not self.space().free_bytes)
+            "transfers",
+            lambda: FakeTransfers(
+                name, self.arrivals, lambda: world.now_us, lambda: not self.space().free_bytes, self._checkpoints_of
+            ),
         )
         self.rendered: dict[ContainerId, tuple[str, ...]] = {}
         """The latest texts of each container's templates."""
@@ -203,6 +209,9 @@ class SimAgent:
             if sum(not member.ended for member in members) < int(needed):
                 return False
         return self.probes(order)
+
+    def _checkpoints_of(self, name: str) -> FakeCheckpoints:
+        return next(machine.checkpoints for machine in self.neighbours if machine.name == name)
 
     def _in_this_boot(self) -> AgentSettings:
         return replace(self.settings, boot_id=self.survivors.boot_id, findings=self._health.findings())
@@ -358,6 +367,7 @@ class SimAgent:
         return self._containerizer
 
     def _run_of(self, launch: LaunchContainer) -> Run:
+        self.checkpoints.note_start(launch)
         return run_of(launch) if FAULT_VARIABLE in launch.command.env else self.runs(launch)
 
     def _next_fate(self, _number: int) -> Fate | None:

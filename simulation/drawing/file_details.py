@@ -11,6 +11,8 @@ from .job_files import File
 
 SECRET = "token"
 DETAIL_CHANCE = 0.1
+CHECKPOINT_CHANCE = 0.2
+MAX_CHECKPOINT_INSTANCES = 6
 OF_ANY_TASK: tuple[File, ...] = (
     {"secrets": [SECRET]},
     {"secret_env": {"TOKEN": SECRET}},
@@ -52,6 +54,8 @@ def add_details(rng: random.Random, file: File) -> None:
         for keys in OF_ANY_TASK:
             if rng.random() < DETAIL_CHANCE and shape.keys().isdisjoint(keys):
                 shape.update(copy.deepcopy(keys))
+        if shape is not file and "cwd" not in shape and "schedule" not in file:
+            _add_checkpoint(shape)
         if "each" in shape:
             _use_items(rng, shape)
         if "stdout" in shape:
@@ -63,6 +67,14 @@ def add_details(rng: random.Random, file: File) -> None:
     if "http" in file.get("scale", ()):
         del file["scale"]["http"]
         file["scale"] |= rng.choice(SCALE_SOURCES)
+
+
+def _add_checkpoint(group: File) -> None:
+    """The group itself is the seed, so that no other choice of the day changes."""
+    rng = random.Random(repr(group))
+    if rng.random() < CHECKPOINT_CHANCE and group.get("instances", 1) <= MAX_CHECKPOINT_INSTANCES:
+        group["checkpoint"] = "out"
+        group |= rng.choice(({}, {"checkpoint_wait": "2m"}))
 
 
 def _use_items(rng: random.Random, group: File) -> None:

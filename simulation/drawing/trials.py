@@ -17,6 +17,7 @@ from .restores import draw_restore
 from .scenes import draw_scene
 from .stores import draw_store_run
 from .storms import draw_storm
+from .trainings import draw_training_run
 
 SEEDS_PER_INTERFACE_RUN = 6
 SEEDS_PER_SCENE = 3
@@ -24,6 +25,8 @@ GUEST_SHARE = 0.12
 """The share of the busy days that give way to a run with other people's frameworks."""
 STORE_SHARE = 0.15
 """The share of the remaining busy days that give way to a run with a replicated store."""
+TRAINING_SHARE = 0.1
+"""The share of the busy days after those that give way to a training with a checkpoint."""
 RESTORE_SHARE = 0.07
 """The share of the seeds without a scene or an interface in which a backup is restored."""
 LASTING_SHARE = 0.18
@@ -59,6 +62,8 @@ def draw_trial(seed: int) -> tuple[Trial, Plan]:
         trial = draw_guest_run(seed)
     elif random.Random(f"has a store {seed}").random() < STORE_SHARE:
         trial = draw_store_run(seed)
+    elif random.Random(f"has a training {seed}").random() < TRAINING_SHARE:
+        trial = draw_training_run(seed)
     else:
         trial = _with_drawn_rate(draw_day(seed))
     return trial, Plan.of(trial.faults)

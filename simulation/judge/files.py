@@ -174,6 +174,8 @@ class TaskSection(TaskNeeds, kw_only=True, dict=True, eq=False):
     after: tuple[str, ...] = ()
     retries: int = 0
     requeues: int = 0
+    checkpoint: str = ""
+    checkpoint_wait: Quantity = "24h"
     max_running: int = 0
     max_failures: int | None = None
     time_limit: Quantity = 0

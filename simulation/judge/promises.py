@@ -33,6 +33,7 @@ class Promise(enum.StrEnum):
     GANGS_HOLD = "gangs-hold"
     PLACEMENT_HOLDS = "placement-holds"
     MOVES_KEEP_DATA = "moves-keep-data"
+    CHECKPOINTS_ARE_FOUND = "checkpoints-are-found"
     SICK_HOSTS_REST = "sick-hosts-rest"
     RESTORES_REPEAT_NOTHING = "restores-repeat-nothing"
     ALL_COMES_BACK = "all-comes-back"
@@ -61,6 +62,10 @@ class Exemption(enum.Enum):
     SICK_HOST = "operate/health.md", "While the check fails, no new task starts on the host."
     HOST_RESTS = "operate/health.md", "no task starts there until h3 has stayed up twice as long as between its crashes"
     AWAITS_VOLUME = "work/volumes.md", "A copy always runs on the volume's host, and waits while that host is away"
+    AWAITS_CHECKPOINT = (
+        "work/batches.md",
+        "While a host that may have the newest checkpoint is away, the instance waits",
+    )
     OWNER_HAS_LEFT = "operate/teams.md", "The person's running tasks go on, but the jobs start no new tasks"
     RESERVED = "work/volumes.md", "A **reservation** sets resources of one host aside for a role"
     OUTLASTS_HOST = "operate/ephemeral.md", "no task whose time limit reaches beyond its end"
@@ -143,6 +148,12 @@ class Exemption(enum.Enum):
     END_IS_FORGOTTEN = "operate/recovery.md", "It runs after the release, perhaps for the second time."
     APPLIED_AGAIN = "work/services.md", "the old service goes on instead"
     GANG_RUNS_AGAIN = "work/gangs.md", "All ranks run again, whatever the others exited with."
+
+    # Why an instance may fail without a failure of its own.
+    CHECKPOINT_IS_LOST = (
+        "work/batches.md",
+        "The instance fails after `checkpoint_wait`, or as soon as its checkpoint is known to be lost",
+    )
 
     # Why a finished task's files may go early.
     DISK_WAS_FULL = "reference/settings.md", "Only a full disk ends this time early."

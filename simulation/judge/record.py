@@ -69,6 +69,8 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
     ports: tuple[int, ...] = ()
     volumes: Mapping[str, str] = {}
     """`ROLE/ID` of each of its persistent volumes -> a name that only this directory has in the whole cluster."""
+    inherited: Mapping[tuple[str, str], float] = {}
+    """A job's id and a task's id -> up to when its checkpoint folder had, at its start, what that task has written."""
     launched_s: float = NEVER
     """When the leader accepted its launch, if that is known. A real host may start the command seconds later."""
     start_s: float

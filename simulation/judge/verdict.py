@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from .batches import check_batches
 from .bounds import check_bounds
+from .checkpoints import check_checkpoints
 from .facts import Facts
 from .kills import check_kills
 from .moves import check_moves
@@ -33,6 +34,7 @@ CHECKS = (
     check_kills,
     check_stops,
     check_moves,
+    check_checkpoints,
     check_bounds,
     check_waiting,
     check_turns,

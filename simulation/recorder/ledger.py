@@ -10,6 +10,7 @@ from ...actors.actor import SECOND_US
 from ...protocol import arrays, environment
 from ...protocol.messages.agents import KillTask, RunTasks
 from ...protocol.messages.base import Message
+from ...protocol.messages.checkpoints import ROLE as CHECKPOINTS
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.exec_sessions import OpenAttachment, OpenForward, SpawnExec
 from ...protocol.messages.scheduler import ArrayFinished, Update
@@ -155,7 +156,8 @@ class Ledger:
     def _process_of(self, agent: SimAgent, container: FakeContainer) -> Process:
         launch = container.launch
         task_id = launch.env.get(environment.TASK_ID, "")
-        directories = (volume.directory for volume in launch.volumes)
+        directories = (volume.directory for volume in launch.volumes if volume.directory.role != CHECKPOINTS)
+        found = agent.checkpoints.found.get(launch.container_id, {})
         process = Process(
             job_id=launch.framework_id,
             task_id=task_id,
@@ -165,6 +167,7 @@ class Ledger:
             amounts=(launch.resources - launch.resources.revocable()).scalars(),
             ports=tuple(ports_of(launch.resources)),
             volumes={f"{directory.role}/{directory.volume_id}": directory.version for directory in directories},
+            inherited={writer: (until_us - START_US) / SECOND_US for writer, until_us in found.items()},
             start_s=seconds_of(container.born_us),
             signalled_s=seconds_of(container.signalled_us),
             has_had_session=launch.container_id in self._entered,

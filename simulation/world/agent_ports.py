@@ -15,6 +15,7 @@ from ...isolation.pipeline.helper_process import FetchError
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, Principal, local
 from ...protocol.messages.base import Message
+from ...protocol.messages.checkpoints import ROLE, DirectoriesMerged, MergeDirectories
 from ...protocol.messages.containers import (
     LISTENERS,
     DiskSpace,
@@ -49,6 +50,7 @@ from ...protocol.messages.operations import (
 from ...protocol.messages.values import HTTP, HTTPS
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
+from .checkpoints import FakeCheckpoints
 from .http import AnsweringPort
 
 Probes = Callable[[StartCheck], bool | None]
@@ -178,7 +180,8 @@ class FakeProber:
 class FakeVolumes(AnsweringPort):
     """`directories` maps each existing directory to the bytes in it, which a test may set."""
 
-    def __init__(self, directories: dict[VolumeDirectory, int]) -> None:
+    def __init__(self, directories: dict[VolumeDirectory, int], checkpoints: FakeCheckpoints | None = None) -> None:
+        self._checkpoints = checkpoints or FakeCheckpoints()
         self._directories = directories
 
     def answers(self, message: Message) -> Iterator[Message]:
@@ -187,7 +190,13 @@ class FakeVolumes(AnsweringPort):
                 self._directories.setdefault(message.directory, 0)
             elif message.action == "delete":
                 self._directories.pop(message.directory, None)
+                self._checkpoints.contents.pop(message.directory, None)
             yield VolumeTended(message, used_bytes=self._directories.get(message.directory, 0))
+        elif isinstance(message, MergeDirectories):
+            self._directories.setdefault(message.target, 0)
+            contents = self._checkpoints.contents
+            self._checkpoints.add(message.target, [contents.get(source, {}) for source in message.sources])
+            yield DirectoriesMerged(message.target)
 
 
 class Arrival(msgspec.Struct, frozen=True):
@@ -203,7 +212,16 @@ class FakeTransfers(AnsweringPort):
 
     COPY_US = 1_000_000
 
-    def __init__(self, arrivals: list[Arrival], now_us: Callable[[], int], is_full: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        host: str,
+        arrivals: list[Arrival],
+        now_us: Callable[[], int],
+        is_full: Callable[[], bool],
+        checkpoints_of: Callable[[str], FakeCheckpoints],
+    ) -> None:
+        self._host = host
+        self._checkpoints_of = checkpoints_of
         self._arrivals = arrivals
         self._now_us = now_us
         self._is_full = is_full
@@ -214,6 +232,8 @@ class FakeTransfers(AnsweringPort):
             self._began_us.pop(message.move_id, None)
         elif isinstance(message, RunTransfer) and message.move.is_source:
             versions = " ".join(directory.version for directory in message.directories)
+            if message.move.role == ROLE:  # these versions are the same on all hosts
+                versions = f"{self._host}/{versions}" if message.peer.key else ""
             digest = message.move.move_id if message.is_unused else ""
             yield TransferReport(message.move.move_id, endpoint=versions, is_ready=message.is_unused, digest=digest)
         elif isinstance(message, RunTransfer):
@@ -223,15 +243,22 @@ class FakeTransfers(AnsweringPort):
         move_id = order.move.move_id
         if self._is_full():
             return TransferReport(move_id, error="its disk lacks the space")
-        if not order.peer.is_ready:
-            return TransferReport(move_id, is_ready=bool(order.peer.endpoint))
+        if not (order.peer.is_ready and order.peer.endpoint):
+            return TransferReport(move_id, key="key", is_ready=bool(order.peer.endpoint))
 
         began_us = self._began_us.setdefault(move_id, self._now_us())
         if self._now_us() < began_us + self.COPY_US:
-            return TransferReport(move_id, is_ready=True)
+            return TransferReport(move_id, key="key", is_ready=True)
         for original, directory in zip(order.peer.endpoint.split(), order.directories, strict=True):
-            self._arrivals.append(Arrival(original, directory.version, began_us))
-        return TransferReport(move_id, is_ready=True, digest=order.peer.digest)
+            if directory.role == ROLE:
+                host, _, version = original.partition("/")
+                source = self._checkpoints_of(host).contents.get(
+                    msgspec.structs.replace(directory, version=version), {}
+                )
+                self._checkpoints_of(self._host).add(directory, [source], began_us)
+            else:
+                self._arrivals.append(Arrival(original, directory.version, began_us))
+        return TransferReport(move_id, key="key", is_ready=True, digest=order.peer.digest)
 
 
 class FakeTemplates(AnsweringPort):

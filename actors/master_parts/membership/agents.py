@@ -608,6 +608,7 @@ class Agents(TermPart):
         entry.access_digest = self.cluster.access.digest
         entry.keys_digest = message.keys_digest
         entry.saves_results = message.saves_results
+        entry.has_checkpoints = message.has_checkpoints
         entry.has_unsaved_results = message.has_unsaved_results
         entry.image_types = message.image_types
         if entry.info.ends_us:  # before its first offer, since its partition's default limit may outlast it

@@ -24,6 +24,7 @@ TASK_OPTION_GROUPS = {
     "Environment": "cwd user env-all secret credential key",
     "Containers": "volume network publish entrypoint pull pull-secret read-only container-type no-reuse",
     "How tasks end": "idle-limit warn-before warn-signal requeues kill-grace stop-signal health-cmd parent",
+    "Checkpoints": "checkpoint checkpoint-wait from-scratch",
     "Reaching the cluster": "masters key-dir context insecure timeout failover-timeout",
 }
 """Heading -> its options, in the order in which the help of `run` and `submit` lists them."""

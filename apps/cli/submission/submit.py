@@ -92,6 +92,9 @@ def submit(
             "definition runs, and you can add --indexes, --workdir, and resources such as --mem 4GiB.",
         ),
     ] = "",
+    from_scratch: Annotated[
+        bool, Option("--from-scratch", help="With --again: start without the checkpoints of earlier attempts.")
+    ] = False,
     dry_run: Annotated[
         bool,
         Option(
@@ -145,9 +148,13 @@ def submit(
         draft = _checked_options(draft)
     if again and (draft or not words):
         draft = _draft_of_rerun(cluster, line, given, again, draft)
+    if from_scratch and not again:
+        raise BadParameter("--from-scratch applies to a rerun; add --again JOB, or leave it out")
     if draft is None:
         raise BadParameter("give one FILE, or a command after --, or --again JOB")
 
+    if from_scratch:
+        draft = draft._replace(checkpoints={})
     conditions = Conditions(after or (), hold, start_at, nice, given.keywords["parent"], given.keywords["notify"])
     draft = with_conditions(cluster, draft, conditions)
     if draft.by_options:

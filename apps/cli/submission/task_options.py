@@ -334,6 +334,12 @@ def batch_from_options(
     requeues: Annotated[
         int, number_option("How often a task runs again after its time limit or the exit status 75.", 0)
     ] = 0,
+    checkpoint: Annotated[
+        str, Option(metavar="DIR", help="A folder of the sandbox that each attempt inherits, on any host.")
+    ] = "",
+    checkpoint_wait: Annotated[
+        str, Option(metavar="TIME", help="How long to wait for a host that is away with the checkpoint (24h).")
+    ] = "",
     exclusive: Annotated[bool, Option("--exclusive", help="Give each task a whole host.")] = False,
     kill_grace: Annotated[
         str, Option(metavar="TIME", help="The time from SIGTERM to SIGKILL when a task is killed.")
@@ -460,6 +466,8 @@ def batch_from_options(
     optional = {
         "placement": placement,
         "stop_signal": stop_signal,
+        "checkpoint": checkpoint.removeprefix("./").rstrip("/") or checkpoint,
+        "checkpoint_wait": checkpoint_wait,
         **_gpu_keys(gpus),
         "gpu_mem": gpu_mem,
         "custom_resources": limit_pairs(resource, "--resource"),

@@ -145,7 +145,11 @@ def _progress(framework: JobRow, is_content: bool, fetching: int) -> Iterator[st
     waiting = count_waiting(counts)
     if is_held_by_restore:
         return
-    if paused := framework.get("paused"):
+    if wait := framework.get("checkpoint_wait"):
+        number = framework["number"]
+        yield f"The instance {wait}."
+        yield f"To start without it: mesos-actor cancel {number}; mesos-actor submit --again {number} --from-scratch"
+    elif paused := framework.get("paused"):
         yield (
             f"The job is held; see: mesos-actor release {framework['number']}" if paused == "held" else f"It {paused}."
         )

@@ -5,7 +5,7 @@ A short command's time is that of its imports, so what only some batches need is
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -49,6 +49,8 @@ class Draft(NamedTuple):
     predecessor: str = ""
     """The batch that it runs again."""
     leftovers: Sequence[Leftover] = ()
+    checkpoints: Mapping[str, bytes] = {}
+    """The records by which a rerun finds the checkpoints of its instances."""
     commit: str = ""
     """The git commit of the workdirs that were sent for the predecessor."""
     cron_run: JobRow | None = None
@@ -207,7 +209,7 @@ def _submit_rerun(cluster: Connection, draft: Draft, spec: BatchSpec, submission
     if draft.cron_run and admit_rerun(cluster, draft.cron_run):
         labels[CRON_LABEL] = draft.cron_run["labels"][CRON_LABEL]
     labelled = replace(submission, labels=labels)
-    kept = {LEFTOVERS: msgspec.json.encode(draft.leftovers)}
+    kept = {LEFTOVERS: msgspec.json.encode(draft.leftovers), **draft.checkpoints}
 
     # The cluster creates only one job for an operation id, so a batch gets only one successor.
     framework_id = jobs.submit(cluster, labelled, f"again-{draft.predecessor}", Batch(spec), kept)

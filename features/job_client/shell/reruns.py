@@ -10,7 +10,7 @@ definitions that the same user has submitted.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -24,6 +24,7 @@ from ....protocol.passed_variables import missing_options
 from ....protocol.validation.workdirs import WorkdirName
 from ....runtime.connection import Connection
 from ....runtime.progress import tell
+from ...jobs.batch.checkpoints import inherited_records
 from ...jobs.batch.scheduler import with_changes
 from ...jobs.batch.state import BatchState
 from ...jobs.cron import SCHEDULED_TIME
@@ -59,6 +60,7 @@ class _Earlier(NamedTuple):
     data: Table
     tables: dict[str, Table]
     """The groups in `data`, by name."""
+    kept: Mapping[str, bytes]
 
 
 def draft_of_rerun(
@@ -117,6 +119,7 @@ def _draft(
         data=draft.data | {"after": _open_dependencies(cluster, rows, spec, newest.attempt.state)},
         predecessor=job["framework_id"],
         leftovers=plan.leftovers(),
+        checkpoints=_own_checkpoints(cluster, chain, plan.chosen),
         cron_run=rows[0] if CRON_LABEL in rows[0]["labels"] else None,
     )
 
@@ -129,7 +132,7 @@ def _read_attempt(cluster: Connection, job: JobRow) -> _Earlier:
     data = with_changes(submission.spec, kept)
     state = BatchState(batch_spec(data), kept)
     attempt = Attempt(job["framework_id"], state, is_live=not has_ended(job), has_finished=state_of(job) == "finished")
-    return _Earlier(job, attempt, data, {table["name"]: table for table in data["task"]})
+    return _Earlier(job, attempt, data, {table["name"]: table for table in data["task"]}, kept)
 
 
 def _own_attempts(cluster: Connection, chain: Sequence[_Earlier]) -> list[_Earlier]:
@@ -154,6 +157,19 @@ def _own_attempts(cluster: Connection, chain: Sequence[_Earlier]) -> list[_Earli
             f"{newest['principal']} has written job {newest['number']}, "
             f"so the rerun uses your own definition, that of job {own[-1].job['number']}"
         )
+    return own
+
+
+def _own_checkpoints(cluster: Connection, chain: Sequence[_Earlier], chosen: Selection) -> dict[str, bytes]:
+    """Return `Draft.checkpoints`. Another user's records could name any checkpoint of this user, so they do not count."""
+    everybodys = inherited_records([earlier.kept for earlier in chain], chosen)
+    if not everybodys:
+        return {}
+
+    user = cluster.query("access")[0]["asker"]
+    own = inherited_records([earlier.kept for earlier in chain if earlier.job["principal"] == user], chosen)
+    if own != everybodys:
+        tell("the rerun does not get the checkpoints that another user's attempts have written")
     return own
 
 

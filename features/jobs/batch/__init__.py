@@ -7,6 +7,7 @@ state         places instances on offers, and applies the ends of their attempts
 order         dependencies among groups, cancellations, and the outcome
 group         one group's tasks and their placement
 pending       the queues of groups that could be launched
+checkpoints   where the attempts have left their checkpoints; checkpoint_waits: the wait for those
 attempts      the rules of retries
 requeues      which ends ask to run again
 records       the instances' records, as ranges

@@ -26,6 +26,8 @@ from ....protocol.ids import FrameworkId, Role, TaskId, is_sidecar
 from ....protocol.labels import NICE_LABEL
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
 from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
+from ....protocol.messages.checkpoints import QUERY
+from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
 from ....protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
@@ -33,6 +35,7 @@ from ..placement import HostPorts
 from ..specs.jobs import BatchSpec, TaskSpec
 from ..specs.sidecars import launches
 from ..summary import JOINED_LABEL
+from . import checkpoint_waits
 from .group import BatchGroup
 from .pending import PendingQueue
 from .records import Instance
@@ -54,6 +57,9 @@ PATIENCE = "patience/"
 LATE_RANKS_S = 300.0
 """When all hosts of a gang were unreachable and one has returned, the others have this long. They have it again after a
 change of leader."""
+CHECKPOINTS = "checkpoints"
+CHECKPOINTS_POLL_S = 1.0
+"""The timer that asks the leader about the checkpoints of waiting instances, and its interval."""
 LIMITS = "limits"
 REPEAT_LIMITS_S = 10.0
 """The interval at which a changed time limit is sent again to the tasks that were launched before the change."""
@@ -83,6 +89,7 @@ class Engine(BuiltInFramework):
         #: The queues in the last declared demand, and how often instances had joined a queue by then. None: the
         #: demand must be sent, whatever it is.
         self._declared: tuple[tuple[PendingQueue, ...], int] | None = None
+        self._will_ask = False
         self._will_declare = False
         self._needs_revive = False
         #: While the batch is paced, how much of its launch window it has asked for and not used; otherwise None.
@@ -118,6 +125,9 @@ class Engine(BuiltInFramework):
         if name == DECLARE:
             self._declare_demand()
             return
+        if name == CHECKPOINTS:
+            self._ask_about_checkpoints()
+            return
         if name == LIMITS:
             self._send_time_limits()
             return
@@ -138,6 +148,7 @@ class Engine(BuiltInFramework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         offers = self._host_ports.usable(offers, self.now_s, unlisted=self._has_fixed_ports)
+        self.state.now_s = self.now_s
         self._launch(offers)
         self.state.sites.save(self._log_record, self.state.launched)
         self._proceed()
@@ -198,6 +209,9 @@ class Engine(BuiltInFramework):
             return
 
         group.ready = deque(sorted(group.ready))  # ranks follow the order of the launch
+        if group.spec.checkpoint:
+            host_count = sum(any(share.values()) for share in shares)
+            group.gang_checkpoint = self.state.next_checkpoint(group, 0, host_count)
         placed = [(offer, self.state.place(offer, share)) for offer, share in zip(offers, shares, strict=True)]
         self.decline(offer for offer, tasks in placed if not tasks)
 
@@ -351,6 +365,9 @@ class Engine(BuiltInFramework):
             self.kill(task_id, self.state.agent_of(task_id))
         self.state.unwanted.clear()
 
+        if self.state.lineages.has_news or (self.state.lineages.waiting and not self._will_ask):
+            self._will_ask = True
+            self.set_timer(CHECKPOINTS, 0)
         if not self._will_declare:  # the updates and offers that arrive together share one declaration
             self._will_declare = True
             self.set_timer(DECLARE, 0)
@@ -370,6 +387,27 @@ class Engine(BuiltInFramework):
     def _log_record(self, key: str, data: bytes | None) -> None:
         if self.has_log:
             self.persist(key, data)
+
+    # -- checkpoints ------------------------------------------------------------------------------------------------
+
+    def _ask_about_checkpoints(self) -> None:
+        for query_id, match in checkpoint_waits.next_questions(self.state, self.roles[0]).items():
+            self.query(QUERY, match, query_id)
+        self._persist_changes()
+        self._will_ask = bool(self.state.lineages.waiting)
+        if self._will_ask:
+            self.set_timer(CHECKPOINTS, CHECKPOINTS_POLL_S)
+
+    def _take_finding(self, result: QueryResult) -> bool:
+        """Returns False for the answer to any other query than ours about a checkpoint."""
+        if not result.operation_id.startswith(checkpoint_waits.QUERY_PREFIX):
+            return False
+
+        if result.rows:
+            checkpoint_waits.apply_finding(self.state, result.operation_id, result.rows[0], self.now_s)
+            self._persist_changes()
+            self._proceed()
+        return True
 
     # -- operators --------------------------------------------------------------------------------------------------
 

@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Hashable, Sequence
 from functools import cached_property
+from itertools import chain
 
 from msgspec.structs import replace
 
 from ....actors.constraints import Constraint, is_one_per_agent
 from ....protocol.durations import duration_ms
 from ....protocol.environment import INDEX
-from ....protocol.ids import Role, TaskId
+from ....protocol.ids import AgentId, Role, TaskId
 from ....protocol.messages.values import Command, Demand, LimitWarning, Offer, Status, Task, TaskLimits
+from ....protocol.messages.values.commands import Checkpoint
 from ....protocol.priorities import EXCLUSIVE_LABEL
 from ....protocol.resources.bundle import Resources, port_resources
 from ....protocol.validation.time_limits import task_size
@@ -68,6 +70,12 @@ class BatchGroup:
         self.running = 0
         #: Of those, the instances whose host is unreachable: index -> the update that said so (state.py).
         self.away: dict[int, Status] = {}
+        #: The instances that are to run, but wait for their checkpoints (checkpoints.py).
+        self.parked: set[int] = set()
+        #: Ready instance -> the agents that have its checkpoint. Not in a gang.
+        self.homes: dict[int, tuple[AgentId, ...]] = {}
+        #: Of a gang that is being launched: what all ranks get.
+        self.gang_checkpoint: Checkpoint | None = None
         #: How it ended: `finished`, `failed`, `cancelled` or `skipped`; empty before.
         self.result = ""
 
@@ -137,7 +145,7 @@ class BatchGroup:
         spec = self.spec
         if spec.gang or spec.members() or self.placement.relations:
             return None
-        if spec.ports or spec.fixed_ports() or spec.mounts:
+        if spec.ports or spec.fixed_ports() or spec.mounts or spec.checkpoint:
             return None
         return QueueSizer()
 
@@ -158,7 +166,9 @@ class BatchGroup:
             return None
         if dependent.running or dependent.given_up or dependent.leftovers or not dependent.remaining:
             return None
-        if any(group.spec.instances > 1 or group.spec.exclusive for group in (self, dependent)):
+        if any(
+            group.spec.instances > 1 or group.spec.exclusive or group.spec.checkpoint for group in (self, dependent)
+        ):
             return None
         if dependent.shape() != self.shape() or dependent.grace_ms != self.grace_ms:  # backfill counts the grace period
             return None
@@ -176,10 +186,21 @@ class BatchGroup:
 
     def withdraw(self, index: int) -> None:
         """Take an index out of `ready`, if it is there. Retries are near one end, so the search begins at that end."""
+        self.parked.discard(index)
+        self.homes.pop(index, None)
         order = self.ready if self.retries_go_first else reversed(self.ready)
         steps = next((steps for steps, other in enumerate(order) if other == index), None)
         if steps is not None:
             del self.ready[steps if self.retries_go_first else -1 - steps]
+
+    def bring_forward(self, agent_id: AgentId) -> None:
+        """Put the ready instance first that suits this agent best: one whose checkpoint is there, or else one that has
+        none, so that the others can still go home."""
+        at_home = (index for index, agents in self.homes.items() if agent_id in agents)
+        homeless = (index for index in self.ready if index not in self.homes)
+        best = next(chain(at_home, homeless), self.ready[0])
+        self.ready.remove(best)
+        self.ready.appendleft(best)
 
     def forget(self, *names: str) -> None:
         """Drop these cached properties. They are made anew if they are used again."""
@@ -239,6 +260,17 @@ class BatchGroup:
             counts[at] += 1
             return True
 
+        if self.homes and not self.placement.relations:
+            positions = {
+                offers[at].agent_id: position for position, at in enumerate(order) if not self.refusal(offers[at])
+            }
+            for agents in self.homes.values():
+                if waiting and any(take(positions[agent_id]) for agent_id in agents if agent_id in positions):
+                    waiting -= 1
+        elif self.homes:  # of equal scores, the first wins
+            homes = set(chain.from_iterable(self.homes.values()))
+            order.sort(key=lambda at: offers[at].agent_id not in homes)
+
         self.placement.choose([offers[at] for at in order], waiting, take)
         return counts
 
@@ -285,7 +317,7 @@ class BatchGroup:
             return replace(demand, spread=True, exclusive=True)
         if spec.gang:
             return replace(demand, spread=bool(relations or spec.fixed_ports()), balanced=spec.placement == SPREAD)
-        if relations:  # we need offers to choose from
+        if relations or self.homes:  # we need offers to choose from
             return replace(demand, count=waiting + EXTRA_CANDIDATES, spread=True, spare=EXTRA_CANDIDATES)
         return replace(demand, spread=spec.placement == SPREAD)
 

@@ -18,7 +18,7 @@ if all of its own instances have finished. So the newest attempt finishes only i
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterator, Mapping
 from heapq import heappop, heappush
 from itertools import chain, filterfalse
@@ -32,6 +32,7 @@ from ....protocol.task_state import CANCELLED, state_of_outcome
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec
 from .attempts import InstanceRecord, after_end, end_of
+from .checkpoints import Lineages, head_of
 from .group import TRIAL_INSTANCES, BatchGroup
 from .observer import Observer
 from .pending import PendingQueues
@@ -63,6 +64,7 @@ class BatchOrder:
         self.is_open = not spec.task
         self.observer = Observer()
         self.instances = Records(spec.row(), kept)
+        self.lineages = Lineages(kept)
 
         named = {group.name: group for group in spec.task}
         dependencies = spec.dependencies()
@@ -202,6 +204,8 @@ class BatchOrder:
                     self._notify_followers(group, index)
         else:
             group.ready.extend(filterfalse(group.leftovers.__contains__, unlaunched))
+        if group.spec.checkpoint:
+            group.ready = deque(index for index in group.ready if not self.lineages.park(group, index))
         self.pending.update(group)
 
     def _close(self, group: BatchGroup, result: str) -> None:
@@ -275,6 +279,8 @@ class BatchOrder:
     def _clear_ready(self, group: BatchGroup) -> None:
         if group.opened and not group.result:
             group.ready.clear()
+            group.parked.clear()
+            group.homes.clear()
             self.pending.update(group)
 
     # -- other batches ----------------------------------------------------------------------------------------------
@@ -387,6 +393,11 @@ class BatchOrder:
         return record.awaits_retry and self.observer.may_replace(instance)
 
     def _make_ready(self, group: BatchGroup, index: int) -> None:
+        if not self.lineages.park(group, index):
+            self.queue(group, index)
+
+    def queue(self, group: BatchGroup, index: int) -> None:
+        """Let an instance ask for resources."""
         if group.retries_go_first:
             group.ready.appendleft(index)
         else:
@@ -418,8 +429,8 @@ class BatchOrder:
             self.unwanted.append(task_id)
             return
 
-        if index in group.ready:
-            group.ready.remove(index)
+        if index in group.parked or index in group.ready:
+            group.withdraw(index)
             self.pending.update(group)
         self._end_instance(instance, InstanceRecord("cancelled", record.attempt, record.failures))
 
@@ -436,6 +447,8 @@ class BatchOrder:
         group = self.groups[name]
         self.instances.put(instance, record)
         self._count_ended(group, record.state)
+        if group.spec.checkpoint:
+            self.lineages.note_end(head_of(group, index), has_finished=record.state == "done")
 
         if record.state == "failed" and not self.failure:
             self.failure = f"failed: {why}"
@@ -487,8 +500,9 @@ class BatchOrder:
     def take_changes(self) -> Iterator[tuple[str, bytes | None]]:
         """The records changed since the last call; None: deleted. Persist them all together, before sending anything
         that depends on them."""
-        changed = self.changed
+        changed = self.changed | self.lineages.changed
         self.changed = {}
+        self.lineages.changed.clear()
         return chain(changed.items(), self.instances.take_changes())
 
 

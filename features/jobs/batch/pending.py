@@ -79,7 +79,7 @@ class PendingQueues:
         key: Hashable = group
         if spec.gang or spec.exclusive:
             insort(self._alone, group, key=_RANK)
-        elif spec.instances == 1:
+        elif spec.instances == 1 and not spec.checkpoint:
             key = group.shape()
             if group.sizer is not None:
                 group.sizer = self._sizers.setdefault(key, group.sizer)

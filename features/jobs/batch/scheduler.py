@@ -23,6 +23,7 @@ from ..specs.jobs import BatchSpec
 from ..summary import is_over
 from . import mounts
 from .attempts import AttemptEnd
+from .checkpoint_waits import describe_wait
 from .engine import Engine, changed_spec, split_changes
 from .group import BatchGroup
 from .order import UNSEEN
@@ -245,6 +246,8 @@ class Batch(Engine):
         self.state.framework_id = self.framework_id
 
     def on_rows(self, result: QueryResult) -> None:
+        if self._take_finding(result):
+            return
         if result.operation_id.startswith(mounts.QUERY):
             try:
                 self._locate_volume(result)
@@ -271,7 +274,7 @@ class Batch(Engine):
     def idle_demands(self, now_s: float) -> list[Demand] | None:
         """Return the demands if the batch only waits or runs, and a new scheduler would know as much; else None."""
         state = self.state
-        if state.outcome or state.lost or self._homes or self._host_ports.avoids_any(now_s):
+        if state.outcome or state.lost or state.lineages.waiting or self._homes or self._host_ports.avoids_any(now_s):
             return None
         if len(state.running) > MAX_FEW or not all(map(self._only_runs, state.running)):
             return None
@@ -299,6 +302,8 @@ class Batch(Engine):
             return "held"
         if state.is_paused and not self.restore.is_held:
             return "starts later"
+        if describe_wait(state)[0] and not (state.started() or state.waiting()):
+            return "waits for its checkpoint"
         awaited = self.state.awaited()
         if awaited and not (state.running or state.waiting()):  # a rerun works beside the attempts that it awaits
             return f"waits for job {id_number(awaited[0])}"

@@ -29,6 +29,7 @@ from ....protocol import arrays
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
 from ....protocol.messages.values import Launch, Offer, OutputFile, Status, Task
+from ....protocol.messages.values.commands import Checkpoint
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Source, TaskState, is_terminal
 from ....protocol.validation.task_queue import MAX_QUEUED_INDEXES, MAX_SLOTS, is_queue_drop, patterns_error
@@ -50,6 +51,7 @@ from .attempts import (
     with_refusal,
     with_time_run,
 )
+from .checkpoints import SOURCE_LABEL, head_of
 from .group import TRIAL_INSTANCES, BatchGroup
 from .order import FAILURE, OVER, STOPPED, BatchOrder
 from .output_names import output_files, result_pattern
@@ -135,6 +137,8 @@ class BatchState(BatchOrder):
         self._room_bytes = 0
         #: Whether a hold or a start time keeps the batch from launching; the scheduler sets it.
         self.is_paused = False
+        #: The scheduler sets it before it places tasks.
+        self.now_s = 0.0
         self.sites = Sites(kept or {})
 
         for group in self.groups.values():
@@ -299,6 +303,8 @@ class BatchState(BatchOrder):
         self, group: BatchGroup, offer: Offer, bundle: Resources, tasks: list[Task], *, queued: bool
     ) -> bool:
         """Add the group's first ready instance to `tasks`. Returns False if that could not be done."""
+        if group.homes:
+            group.bring_forward(offer.agent_id)
         index = group.ready[0]
         if index in group.away and not self._give_way(group, index):
             return False
@@ -373,6 +379,9 @@ class BatchState(BatchOrder):
     def _mark_launched(self, group: BatchGroup, index: int, task: Task, record: InstanceRecord) -> None:
         self.instances.put((group.spec.name, index), record)
         self._count_running(group, index, task.task_id, self.sites[record.agent_id])
+        if task.command is not None and task.command.checkpoint is not None:
+            group.homes.pop(index, None)
+            self.lineages.note_launch(head_of(group, index), task.command.checkpoint, record.attempt, record.agent_id)
 
     def _count_running(self, group: BatchGroup, index: int, task_id: TaskId, site: Site) -> None:
         self.running[task_id] = (group.spec.name, index)
@@ -434,6 +443,10 @@ class BatchState(BatchOrder):
             task = replace(task, tolerated_failures=self.tolerated_failures(group, record))
         if record.requeues < spec.requeues:
             task = replace(task, labels=task.labels | {REQUEUE_LABEL: "true"})
+        if spec.checkpoint and task.command is not None:
+            checkpoint = group.gang_checkpoint or self.next_checkpoint(group, index)
+            labels = task.labels | {SOURCE_LABEL: self.lineages.source_of(head_of(group, index))}
+            task = replace(task, command=replace(task.command, checkpoint=checkpoint), labels=labels)
         if spec.mounts and task.command is not None:
             task = replace(task, command=replace(task.command, mounts=spec.volume_mounts(self.spec.role)))
         if not (self.spec.output_marker or spec.output_files) or task.command is None:
@@ -453,6 +466,10 @@ class BatchState(BatchOrder):
             )
             results += (stream for file in files for stream in file.streams)
         return replace(task, command=replace(task.command, output_files=files, results=tuple(results)))
+
+    def next_checkpoint(self, group: BatchGroup, index: int, host_count: int = 1) -> Checkpoint:
+        """`Command.checkpoint` of the instance's next attempt."""
+        return self.lineages.next_checkpoint(group, index, self.framework_id, self.now_s, host_count)
 
     def tolerated_failures(self, group: BatchGroup, record: InstanceRecord) -> int:
         """`Task.tolerated_failures` of an attempt: a queue stops once its own failures could stop the group."""
@@ -477,6 +494,8 @@ class BatchState(BatchOrder):
             self.instances.put(instance, forgiven)
 
         group = self.group_of(status.task_id)
+        if group.spec.checkpoint:
+            self.lineages.note_status(head_of(group, instance[1]), record.agent_id, status)
         if status.state is TaskState.UNREACHABLE and self._may_await(group, status):
             self._mark_away(group, status)
             return True
@@ -636,6 +655,8 @@ class BatchState(BatchOrder):
             self.take_back(task_id)
             self._release(group, Status(task_id, TaskState.GONE, Source.MASTER), AttemptEnd.LOST)
         group.rank_ends.clear()
+        if group.spec.checkpoint:
+            self.lineages.note_adoption(group, attempt.indexes[0], self.framework_id)
 
         for index in attempt.indexes:
             instance = (group.spec.name, index)
@@ -649,7 +670,7 @@ class BatchState(BatchOrder):
     def _stop_waiting(self, group: BatchGroup, index: int) -> None:
         # `ready` is sorted except for retries, and searching a large array once for each of its ends would take long.
         at = bisect_left(group.ready, index)
-        if at < len(group.ready) and group.ready[at] == index:
+        if at < len(group.ready) and group.ready[at] == index and not group.homes:
             del group.ready[at]
         else:
             group.withdraw(index)

@@ -55,6 +55,7 @@ from ....protocol.messages.scheduler import (
 from ....protocol.messages.values import Status
 from ....protocol.senders import Sender
 from ....protocol.task_state import HELD_BY_RESTORE, state_of_outcome
+from ..batch.checkpoint_waits import describe_wait
 from ..batch.scheduler import Batch
 from ..cron import Cron
 from ..service.scheduler import Service
@@ -185,6 +186,9 @@ def _batch_progress(batch: Batch) -> Progress:
     if waiting and not running:
         services = ", ".join(table["name"] for table in batch.spec.service)
         faults.append(Fault("starved", sum(queue.count for queue in waiting), text=_cut(services)))
+    parked, why = describe_wait(state)
+    if parked:
+        faults.append(Fault("checkpoint", parked, text=_cut(why)))
 
     return Progress(
         wanted=state.size,

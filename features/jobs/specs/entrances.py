@@ -47,6 +47,7 @@ _WORKERS = _ATTENDED | {
         "it needs a container for each task, and a worker's container serves many; use Commands"
     ),
     "stop_signal warn_before warn_signal requeues": "a worker handles its signals and its exit itself; use Commands",
+    "checkpoint checkpoint_wait": "a worker serves many calls, and has no attempts of its own; submit a batch",
     "container.network": "a worker must reach its agent and your program; use Commands",
     "placement max_agent_losses": "workers are placed and replaced by rules of their own; see constraints",
 }
@@ -70,6 +71,7 @@ SERVICE = Entrance(
         ),
         f"{_OF_A_SWEEP} gang start_timeout": "its copies are alike and independent; set instances",
         _FILES: "it saves no files; read output with: mesos-actor logs",
+        "checkpoint checkpoint_wait": "its copies keep their files in volumes; see [[volume]]",
         "hold start_at nice": "it does not wait in the batches' queue; apply the file when the service is due",
         "preemptible revocable exclusive": "its copies keep exactly what they request; see priority and scale",
     },
@@ -81,6 +83,7 @@ COMMANDS = Entrance(
     | {
         f"instances {_OF_A_SWEEP} gang": "your program says what runs; call start for each command, or start_gang",
         _FILES: "your program reads the files; use on_output, or the handle's output",
+        "checkpoint checkpoint_wait": "only a job with a fixed list of tasks keeps checkpoints; submit a batch",
         "requeues max_agent_losses revocable": "a command runs again only as often as retries says; set that",
     },
     "unasked",

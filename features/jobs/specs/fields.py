@@ -66,6 +66,7 @@ MAX_STEM_CHARS = 48
 CHANGEABLE_KEYS = (
     *("cpus", "mem", "disk", "time_limit", "idle_limit", "kill_grace", "retries", "requeues", "warn_before"),
     *("warn_signal", "max_running", "max_failures", "placement", "limits", "constraints", "workdir"),
+    "checkpoint_wait",
 )
 """The keys of a group that a rerun may change without a whole new definition."""
 

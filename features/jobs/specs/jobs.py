@@ -24,7 +24,7 @@ from ....protocol.messages.clients import Needs, TimeRequest
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
 from ....protocol.resources.text import shown
-from ....protocol.validation.rules import command_error
+from ....protocol.validation.rules import checkpoint_error, command_error
 from ....protocol.validation.uris import uri_error
 from ....protocol.validation.workdirs import workdir_labels
 from ....protocol.variables import ESCAPE
@@ -53,6 +53,9 @@ from .task_shape import CarriedFile
 from .templates import RESTART, SIGNALS
 
 START_TIMEOUT = "5m"
+CHECKPOINT_WAIT = "24h"
+MIN_CHECKPOINT_WAIT_MS = 60_000
+MAX_CHECKPOINT_RANKS = 64
 MAX_MOUNTED_VOLUMES = 100
 """Of one batch, whose scheduler keeps asking the leader about each."""
 MAX_GROUPS = 100_000
@@ -100,6 +103,11 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     """The signal of `warn_before`."""
     requeues: int = 0
     """How often an instance runs again, without using a retry, after its time limit or the exit status 75."""
+    checkpoint: str | msgspec.UnsetType = msgspec.UNSET
+    """A folder of the sandbox that [each attempt inherits](../work/batches.md#checkpoints) from the one before, on any
+    host. Each rank of a gang gets the files of all ranks."""
+    checkpoint_wait: Duration | msgspec.UnsetType = msgspec.UNSET
+    """How long an instance waits while the host with its checkpoint is away, before it fails. The default is 24h."""
     exclusive: bool = False
     """Each task gets a host to itself, with all its cpus, memory and GPUs. The task's requests then give the smallest
     acceptable host."""
@@ -152,6 +160,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             )
 
         self._check_outputs(where)
+        self._check_checkpoint(where)
         if self.mounts:
             check_mounts(self.mounts, self.to_command(), where)
         if self.revocable and self.members():
@@ -184,6 +193,36 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         if not before_ms:
             return None
         return LimitWarning(number, before_ms)
+
+    def checkpoint_wait_ms(self, where: str = "task") -> int:
+        """`checkpoint_wait`, or its default. Raises InvalidInput."""
+        wait = CHECKPOINT_WAIT if self.checkpoint_wait is msgspec.UNSET else self.checkpoint_wait
+        return duration_ms(wait, f"{where}.checkpoint_wait")
+
+    def _check_checkpoint(self, where: str) -> None:
+        if self.checkpoint is msgspec.UNSET:
+            if self.checkpoint_wait is not msgspec.UNSET:
+                raise InvalidInput(f"{where}.checkpoint_wait: applies to a checkpoint only; name one, or leave it out")
+            return
+
+        if problem := checkpoint_error(self.checkpoint):
+            raise InvalidInput(f"{where}.checkpoint: {problem}")
+        if self.checkpoint_wait_ms(where) < MIN_CHECKPOINT_WAIT_MS:
+            raise InvalidInput(f"{where}.checkpoint_wait: a host needs time to return; write at least 1m")
+        if self.cwd not in ("", "."):
+            raise InvalidInput(
+                f"{where}.checkpoint: the folder is in the sandbox, and not in cwd; leave out one of them"
+            )
+        if self.gang and self.instances > MAX_CHECKPOINT_RANKS:
+            raise InvalidInput(
+                f"{where}.checkpoint: each rank gets all files, so a gang may have {MAX_CHECKPOINT_RANKS} ranks; "
+                "save to shared storage"
+            )
+
+        command = self.to_command()
+        taken = (*(volume.path for volume in command.group_volumes), *(use.path for use in command.secret_uses))
+        if self.checkpoint in (*taken, *(mount.path for mount in self.volume_mounts("*"))):
+            raise InvalidInput(f"{where}.checkpoint: a volume or a secret is also called {self.checkpoint}; rename one")
 
     def _check_gang(self, where: str) -> None:
         if len(self.chosen()) not in (0, self.instances):

@@ -162,6 +162,10 @@ class TaskOptions(TypedDict, total=False):
     """How often the task runs again after a failure."""
     requeues: int
     """How often the task runs again after its time limit or the exit status 75."""
+    checkpoint: str
+    """A folder of the sandbox that each attempt inherits from the one before."""
+    checkpoint_wait: str | float
+    """How long the task waits while the host with its checkpoint is away."""
     max_agent_losses: int
     """The task is given up after so many hosts were lost under it."""
 

@@ -5,6 +5,7 @@ from typing import Literal
 
 import msgspec
 
+from ...ids import AgentId
 from ..base import Value
 from ..bounds import Few, Id, Many, Strings, Text, Variables
 from .containers import ContainerSpec, GroupVolume, OutputLimit, RLimit, VolumeMount
@@ -115,6 +116,29 @@ class Template(Value, frozen=True):
         return msgspec.structs.replace(self, sha256=hashlib.sha256(rendered.encode()).hexdigest())
 
 
+class ExpectedPart(Value, frozen=True, array_like=True):
+    """A host on which an earlier attempt may have left a checkpoint."""
+
+    number: int
+    agent_id: Id[AgentId]
+    has_run: bool = False
+    """Whether the attempt is known to have started there."""
+
+
+class Checkpoint(Value, frozen=True):
+    """A folder of the sandbox that a task inherits from earlier attempts, on whichever hosts those ran."""
+
+    path: Id[str]
+    """The folder's name."""
+    line: Id[str]
+    """The same for all attempts that inherit from one another."""
+    number: int
+    """Higher than that of each earlier attempt, and the same for all ranks of a gang."""
+    expected: Few[ExpectedPart] = ()
+    host_count: int = 1
+    """On how many hosts the attempt runs."""
+
+
 OOM_KILLS_TASK = "task"
 OOM_KILLS_PROCESS = "process"
 OOM_KILLS_PROCESS_AND_FAILS = "process-and-fail"
@@ -192,6 +216,8 @@ class Command(Value, frozen=True):
     oom_kill: Id[str] = ""
     """What is killed when memory runs out: the whole `task`, or one `process`. With `process-and-fail`, the task then
     fails even if it exits with 0. Empty: `process` with a terminal, else `task` until a person's session enters."""
+    checkpoint: Checkpoint | None = None
+    """Set by the scheduler of a batch. Only for a command task."""
 
     @property
     def oom_kill_at_start(self) -> str:

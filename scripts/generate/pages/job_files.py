@@ -128,6 +128,8 @@ EXAMPLES = {
     "warn_before": '"2m"',
     "warn_signal": '"USR2"',
     "requeues": "10",
+    "checkpoint": '"out"',
+    "checkpoint_wait": '"2h"',
     "exclusive": "true",
     "hold": "true",
     "start_at": "1896127200",

@@ -248,6 +248,14 @@ SCENES = {
     ),
     "retries": Scene([Row("retries", 1, states_of_attempts, ["FAILED"] * 2)], "false"),
     "requeues": Scene([Row("requeues", 2, ends, [75, 75, 75])], "exit 75"),
+    "checkpoint": Scene(
+        [
+            Row("checkpoint", "out", ends, [75, 7]),
+            Row("checkpoint_wait", "1h", ends, [75, 7]),
+            Row("requeues", 1, ends, [75, 7]),
+        ],
+        "test -e out/saved && exit 7; touch out/saved; exit 75",
+    ),
     "files": Scene(
         [
             fetches("stdout", "out-%j", "out", "1\n"),

@@ -881,6 +881,25 @@ OF_STORES = (
     ),
 )
 
+OF_CHECKPOINTS = (
+    Bug(
+        "absent-host-has-no-checkpoint",
+        "jobs",
+        "After a power cut, a training starts on another host from nothing.",
+        "actors.leader_state.checkpoint_rules",
+        old="(part.has_run or not is_heard(part.agent_id))",
+        new="(part.has_run and is_heard(part.agent_id))",
+    ),
+    Bug(
+        "rank-gets-one-part",
+        "jobs",
+        "After a gang has moved, its ranks find the files of only one host.",
+        "actors.leader_state.checkpoint_rules",
+        old="{holding.part.origin: holding for holding in own_last}",
+        new="{holding.part.number: holding for holding in own_last}",
+    ),
+)
+
 PLANTABLE = BUGS | {
     bug.name: bug
     for bug in (
@@ -892,5 +911,6 @@ PLANTABLE = BUGS | {
         *OF_LASTING_FAULTS,
         *OF_EXECUTORS,
         *OF_STORES,
+        *OF_CHECKPOINTS,
     )
 }

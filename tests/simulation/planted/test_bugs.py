@@ -10,7 +10,8 @@ from concurrent.futures import ProcessPoolExecutor
 import pytest
 
 from mesos_actor.simulation.judge.promises import Promise
-from tests.simulation.planted.bugs import BLIND, BUGS, OF_INTERFACES, OF_STORES, PLANTABLE, Bug
+from tests.simulation.planted.bugs import BLIND, BUGS, OF_CHECKPOINTS, OF_INTERFACES, OF_STORES, PLANTABLE, Bug
+from tests.simulation.planted.checkpoint_runs import broken_promises
 from tests.simulation.planted.interface_runs import FURTHER_SEEDS, WITNESSES, broken_invariant
 from tests.simulation.planted.outage_scenes import SCENES, broken_promise
 from tests.simulation.planted.search import plant
@@ -77,6 +78,14 @@ def test_a_drawn_store_breaks_a_promise_only_with_its_bug(bug: Bug) -> None:
     assert breach is not None
     assert breach.promise in (Promise.MINIMUM_HOLDS, Promise.MEMBERS_KEEP_ADDRESSES)
     assert first_breach([breach.seed]) is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", OF_CHECKPOINTS, ids=lambda bug: bug.name)
+def test_a_drawn_training_loses_its_checkpoint_with_a_bug(bug: Bug) -> None:
+    context = multiprocessing.get_context("spawn")
+    with ProcessPoolExecutor(1, context, initializer=plant, initargs=(bug,)) as planted:
+        assert Promise.CHECKPOINTS_ARE_FOUND in planted.submit(broken_promises, range(30)).result()
 
 
 @pytest.mark.slow

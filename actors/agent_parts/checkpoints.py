@@ -1,0 +1,411 @@
+"""An agent's checkpoint folders: holds a launch until its folder is complete, and carries out the leader's steps.
+
+leader_state/checkpoint_rules.py has the rules. A folder lies among the volumes, and a container gets it like a volume.
+So no clean-up of sandboxes can take it. A directory is recorded as scratch before it is made, and as a part only when
+it is on disk. Held launches and copies are only in memory: a restarted agent drops the tasks, and deletes the scratch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from ...protocol.ids import Address, AgentId, ContainerId, local
+from ...protocol.messages.base import Record
+from ...protocol.messages.checkpoints import (
+    LIVE,
+    ROLE,
+    CheckpointRecord,
+    CheckpointReport,
+    CheckpointSteps,
+    CopyStep,
+    DirectoriesMerged,
+    HeldLaunch,
+    HeldPart,
+    LaunchStep,
+    MergeDirectories,
+    Writer,
+    directory_of,
+    key_of,
+)
+from ...protocol.messages.containers import (
+    ContainerFailed,
+    FetchState,
+    LaunchContainer,
+    ReportSlowStarts,
+    SlowContainer,
+    SyncFiles,
+)
+from ...protocol.messages.operations import (
+    BoundVolume,
+    EndTransfer,
+    RunTransfer,
+    TendVolume,
+    TransferReport,
+    VolumeDirectory,
+    VolumeMove,
+    VolumeTended,
+)
+from ...protocol.senders import Sender
+from ...protocol.task_state import TaskState
+from ..actor import SECOND_US, Context, handles
+from ..composition import on_event, timer
+from ..conditions import Conditions
+from ..settings import AgentSettings
+from .agent_resources import TRANSFERS, VOLUMES
+from .file_syncs import SYNC
+from .launches import CONTAINERIZER
+from .registration import Registration
+from .workload import TaskRun, Workload
+
+PREFIX = "checkpoint/"
+TIMER = "checkpoints"
+BUSY_US = SECOND_US
+IDLE_US = 10 * SECOND_US
+"""The intervals of reports while something waits for the leader, and otherwise."""
+FULL_DISK_US = 60 * SECOND_US
+"""When a disk has stayed full for this long, the checkpoints of ended jobs go early, oldest first."""
+MAX_LINES = 5_000
+"""Each report lists all parts. Beyond this number, the checkpoints of ended jobs go early too."""
+
+
+class _Held(msgspec.Struct):
+    """The launches of one attempt that wait for its folder. Ranks on one host share the folder."""
+
+    request: HeldLaunch
+    since_us: int
+    launches: dict[ContainerId, LaunchContainer] = {}
+    text: str = ""
+
+
+class Checkpoints:
+    """The folders of this agent."""
+
+    def __init__(
+        self, settings: AgentSettings, registration: Registration, workload: Workload, conditions: Conditions
+    ) -> None:
+        self.kept_ms = settings.gc_delay_ms
+        self.evacuation: str | None = None
+        """The leader's last word on a drain, as in CheckpointSteps."""
+        self._registration = registration
+        self._workload = workload
+        self._conditions = conditions
+        self._records: dict[str, CheckpointRecord] = {}
+        self._held: dict[tuple[str, int], _Held] = {}
+        #: key -> the attempt whose folder the port is merging
+        self._merging: dict[str, HeldLaunch] = {}
+        #: The copies that run, by their ids, and the last report of each.
+        self._copies: dict[str, CopyStep] = {}
+        self._transfers: dict[str, TransferReport] = {}
+        #: The id of each copy that has arrived for a held launch -> its key.
+        self._arrived: dict[str, str] = {}
+        self._round = 0
+        self._was_awaited = False
+        self._deleting: set[VolumeDirectory] = set()
+        self._slow: tuple[SlowContainer, ...] = ()
+
+    @property
+    def delays_drain(self) -> bool:
+        """Whether the leader has yet to copy this host's parts elsewhere, or to say why it cannot."""
+        return self.evacuation is None and any(record.parts for record in self._records.values())
+
+    def announce(self) -> bool:
+        """Return `RegisterAgent.has_checkpoints`. If that was ever true, a report follows each registration."""
+        self._was_awaited |= bool(self._records)
+        return bool(self._records)
+
+    @property
+    def has_unfinished(self) -> bool:
+        """Whether the host may have the only copy of a checkpoint with which an instance could go on."""
+        parts = (part for record in self._records.values() for part in record.parts)
+        return self.evacuation != "" and not all(part.has_finished for part in parts)
+
+    # -- records
+
+    @on_event("recovered")
+    def load(self, _ctx: Context, records: Mapping[str, Record]) -> None:
+        self._records = {record.key: record for record in records.values() if isinstance(record, CheckpointRecord)}
+
+    def _record_of(self, key: str) -> CheckpointRecord:
+        return self._records.get(key) or CheckpointRecord(key)
+
+    def _store(self, ctx: Context, record: CheckpointRecord) -> None:
+        if record.parts or record.scratch:
+            self._records[record.key] = record
+            ctx.persist(PREFIX + record.key, record)
+        elif self._records.pop(record.key, None) is not None:
+            ctx.persist(PREFIX + record.key, None)
+
+    def _live_part(self, key: str) -> HeldPart | None:
+        return next((part for part in self._record_of(key).parts if part.version == LIVE), None)
+
+    def _add_scratch(self, ctx: Context, key: str, version: str) -> None:
+        """Give up the part in that directory, if there is one."""
+        record = self._record_of(key)
+        parts = tuple(part for part in record.parts if part.version != version)
+        self._store(ctx, CheckpointRecord(key, parts, tuple(dict.fromkeys((*record.scratch, version)))))
+
+    def _put_part(self, ctx: Context, part: HeldPart) -> None:
+        record = self._record_of(part.key)
+        others = (other for other in record.parts if other.version != part.version)
+        scratch = tuple(version for version in record.scratch if version != part.version)
+        self._store(ctx, CheckpointRecord(part.key, (*others, part), scratch))
+
+    def _keys_in_use(self) -> set[str]:
+        waiting = {name for held in self._held.values() for name in held.launches}
+        runs = (run for name, run in self._workload.containers.items() if name not in waiting)
+        keys = (run.checkpoint_key for run in runs if isinstance(run, TaskRun) and not run.stream.terminal)
+        return {*filter(None, keys), *self._merging}
+
+    def _keys_being_read(self) -> set[str]:
+        return {step.part.key for step in self._copies.values() if step.is_source}
+
+    # -- launches
+
+    def launch(self, ctx: Context, run: TaskRun, launch: LaunchContainer) -> None:
+        """Send the launch to the containerizer: at once, or when its checkpoint is here."""
+        checkpoint = launch.command.checkpoint
+        if checkpoint is None:
+            ctx.send(CONTAINERIZER, launch)
+            return
+
+        key = key_of(run.role, checkpoint.line)
+        principal = self._workload.frameworks[run.framework_id].info.principal
+        writer = Writer(run.framework_id, run.task.task_id, principal, launch.command.user)
+        volume = BoundVolume(directory_of(key), checkpoint.path, read_only=False, shared=False)
+        held = _Held(HeldLaunch(key, checkpoint, writer), ctx.now_us)
+        held = self._held.setdefault((key, checkpoint.number), held)
+
+        part = self._live_part(key)
+        is_merged = part is not None and part.number == checkpoint.number
+        first = part.writer if part is not None and is_merged else held.request.writer
+        if (first.framework_id, first.user) != (writer.framework_id, writer.user):
+            ctx.send(local(ctx.name), ContainerFailed(run.container_id, "sandbox", "Its checkpoint is another job's"))
+            return
+
+        held.launches[run.container_id] = replace(launch, volumes=(*launch.volumes, volume))
+        if is_merged:  # for another rank
+            self._start(ctx, key, checkpoint.number)
+        ctx.set_timer(TIMER, 0)
+
+    def _start(self, ctx: Context, key: str, number: int) -> None:
+        for container_id, launch in self._held.pop((key, number)).launches.items():
+            run = self._workload.containers.get(container_id)
+            is_wanted = isinstance(run, TaskRun) and run.kill_grace_ms is None
+            if is_wanted and not self._workload.frameworks[launch.framework_id].leaving:
+                ctx.send(CONTAINERIZER, replace(launch, lease=self._registration.lease))
+
+    def _fail(self, ctx: Context, key: str, number: int, error: str) -> None:
+        for container_id in self._held.pop((key, number)).launches:
+            ctx.send(local(ctx.name), ContainerFailed(container_id, "checkpoint", f"The task did not start: {error}"))
+
+    def _take_launch_step(self, ctx: Context, step: LaunchStep) -> None:
+        held = self._held.get((step.key, step.number))
+        if held is None or step.key in self._merging:
+            return
+
+        held.text = step.text
+        if step.error:
+            self._fail(ctx, step.key, step.number, step.error)
+        elif step.versions is not None:
+            self._merge(ctx, held.request, step.versions)
+
+    def _merge(self, ctx: Context, request: HeldLaunch, versions: tuple[str, ...]) -> None:
+        key = request.key
+        record = self._record_of(key)
+        if not {*self._arrived, *(part.version for part in record.parts)}.issuperset(versions):
+            self._fail(ctx, key, request.checkpoint.number, "the copy of its checkpoint was given up")
+            return
+        if key in self._keys_in_use() | self._keys_being_read() or LIVE in record.scratch:
+            return  # the leader repeats its step
+
+        if LIVE not in versions:
+            is_in_the_way = self._live_part(key) is not None
+            self._add_scratch(ctx, key, LIVE)
+            if is_in_the_way:
+                return
+        self._merging[key] = request
+        sources = tuple(directory_of(key, version) for version in versions if version != LIVE)
+        ctx.send(VOLUMES, MergeDirectories(directory_of(key), sources))
+
+    @handles(DirectoriesMerged, sender=Sender.PORT)
+    def on_merged(self, ctx: Context, _sender: Address, message: DirectoriesMerged) -> None:
+        request = self._merging.pop(message.target.volume_id, None)
+        if request is None:
+            return
+
+        key = request.key
+        number = request.checkpoint.number
+        if (key, number) in self._held and message.error:
+            self._fail(ctx, key, number, f"its checkpoint folder could not be made: {message.error}")
+        elif (key, number) in self._held:
+            self._put_part(ctx, HeldPart(key, number, self._registration.agent_id, request.writer))
+            self._start(ctx, key, number)
+        self.tend(ctx)
+
+    @on_event("task_updated")
+    def note_end(self, ctx: Context, run: TaskRun, _status: object) -> None:
+        key = run.checkpoint_key
+        if not (key and run.stream.terminal):
+            return
+
+        for name, held in list(self._held.items()):
+            held.launches.pop(run.container_id, None)
+            if not held.launches:
+                del self._held[name]
+
+        part = self._live_part(key)
+        if part is not None and run.stream.state is TaskState.FINISHED:
+            self._put_part(ctx, replace(part, has_finished=True))
+        elif part is not None:  # what a task has saved on its last signal must outlast a power cut too
+            ctx.send_at_once(SYNC, SyncFiles(0, run.framework_id, run.container_id, volumes=(directory_of(key),)))
+        self.evacuation = None
+        self.tend(ctx)
+
+    # -- the leader's steps
+
+    @on_event("vacating")
+    def on_vacating(self, ctx: Context, _order: object) -> None:
+        if self._records:
+            self.tend(ctx)
+
+    @on_event("registered")
+    def on_registered(self, ctx: Context, _message: object) -> None:
+        self._round = 0
+        if self._records or self._held or self._was_awaited:
+            self.tend(ctx)
+
+    @handles(CheckpointSteps, sender=Sender.LEADER)
+    def on_steps(self, ctx: Context, _sender: Address, message: CheckpointSteps) -> None:
+        if message.round <= self._round or not self._registration.connected:
+            return
+        self._round = message.round
+        self.evacuation = message.evacuation
+
+        named = {step.peer.move_id for step in message.copies}
+        for move_id in [move_id for move_id in self._copies if move_id not in named]:
+            self._end_copy(ctx, move_id)
+        for copy in message.copies:
+            self._take_copy_step(ctx, copy)
+        for launch in message.launches:
+            self._take_launch_step(ctx, launch)
+
+        busy = self._keys_in_use() | self._keys_being_read() | {key for key, _ in self._held}
+        for part in message.superseded:
+            if part.key not in busy and part in self._record_of(part.key).parts:
+                self._add_scratch(ctx, part.key, part.version)
+        self._expire(ctx, set(message.released) - busy)
+        self.tend(ctx)
+
+    def _take_copy_step(self, ctx: Context, step: CopyStep) -> None:
+        part = step.part
+        move_id = step.peer.move_id
+        known = {other.version: other.number for other in self._record_of(part.key).parts}
+        if step.is_kept:
+            if move_id not in known and move_id in self._transfers and self._transfers[move_id].digest:
+                self._put_part(ctx, replace(part, version=move_id))
+            elif move_id not in known:
+                self._transfers[move_id] = TransferReport(move_id, error="the copy was given up")
+            self._copies[move_id] = step
+            return
+
+        is_changing = part.version == LIVE and part.key in self._keys_in_use()
+        is_restarted = move_id not in self._copies and bool(step.peer.endpoint or step.peer.is_ready)
+        if step.is_source and (known.get(part.version) != part.number or is_changing):
+            self._transfers[move_id] = TransferReport(move_id, error="the checkpoint has changed")
+        elif is_restarted:
+            self._transfers[move_id] = TransferReport(move_id, error="its agent was restarted")
+        if move_id not in self._copies and not step.is_source:
+            self._add_scratch(ctx, part.key, move_id)
+            ctx.send(VOLUMES, TendVolume("create", directory_of(part.key, move_id)))
+        self._copies[move_id] = step
+        if move_id in self._transfers and self._transfers[move_id].error:
+            return
+
+        move = VolumeMove(move_id, ROLE, (), AgentId(""), AgentId(""), "sending" if step.is_source else "receiving")
+        directory = directory_of(part.key, part.version if step.is_source else move_id)
+        users = (part.writer.user,) if part.writer.user else ()
+        ctx.send(TRANSFERS, RunTransfer(move, (directory,), step.peer, is_unused=True, users=users))
+
+    def _end_copy(self, ctx: Context, move_id: str) -> None:
+        step = self._copies.pop(move_id)
+        last = self._transfers.pop(move_id, None)
+        ctx.send(TRANSFERS, EndTransfer(move_id))
+        if not step.is_source and last is not None and last.digest:
+            self._arrived[move_id] = step.part.key
+
+    @on_event("transfer_reported")
+    def on_transfer_report(self, _ctx: Context, report: TransferReport) -> None:
+        known = self._transfers.get(report.move_id)
+        if report.move_id in self._copies and not (known and known.error):
+            self._transfers[report.move_id] = report
+
+    # -- deleting and reporting
+
+    def _expire(self, ctx: Context, released: set[str]) -> None:
+        """Note which parts no job needs, and give up those whose time is over."""
+        unneeded = []
+        for part in [part for record in self._records.values() for part in record.parts]:
+            released_us = (part.released_us or ctx.now_us) if part.key in released else 0
+            if released_us != part.released_us:
+                self._put_part(ctx, replace(part, released_us=released_us))
+            elif released_us and ctx.now_us >= released_us + self.kept_ms * 1_000:
+                self._add_scratch(ctx, part.key, part.version)
+            elif released_us:
+                unneeded.append(part)
+
+        full = (condition for condition in self._conditions.all if condition.kind == "disk-full")
+        stays_full = any(ctx.now_us >= condition.since_us + FULL_DISK_US for condition in full)
+        is_deleting = any(record.scratch for record in self._records.values())
+        if unneeded and ((stays_full and not is_deleting) or len(self._records) >= MAX_LINES):
+            oldest = min(unneeded, key=lambda part: part.released_us)
+            ctx.warn("checkpoint_removed_early", framework=oldest.writer.framework_id, task=oldest.writer.task_id)
+            self._add_scratch(ctx, oldest.key, oldest.version)
+
+    @on_event("checkpoint_tended")
+    def on_tended(self, ctx: Context, message: VolumeTended) -> None:
+        """Forget a directory that is deleted. A failure is tried again, or shows in the copy."""
+        directory = message.request.directory
+        record = self._record_of(directory.volume_id)
+        if message.error:
+            ctx.warn("checkpoint_not_tended", action=message.request.action, text=message.error)
+        elif message.request.action == "delete" and directory in self._deleting:
+            scratch = tuple(version for version in record.scratch if version != directory.version)
+            self._store(ctx, replace(record, scratch=scratch))
+        self._deleting.discard(directory)
+
+    @timer(TIMER)
+    def tend(self, ctx: Context, _rest: str = "") -> None:
+        """Delete the scratch that nothing uses, and report to the leader."""
+        awaited = {*self._merging, *(key for key, _ in self._held)}
+        self._arrived = {move_id: key for move_id, key in self._arrived.items() if key in awaited}
+        for key, record in self._records.items():
+            for version in record.scratch if key not in self._merging else ():
+                directory = directory_of(key, version)
+                if not (version in self._copies or version in self._arrived or directory in self._deleting):
+                    self._deleting.add(directory)
+                    ctx.send(VOLUMES, TendVolume("delete", directory))
+
+        self._report_waits(ctx)
+        if self._registration.connected:
+            parts = tuple(part for record in self._records.values() for part in record.parts)
+            requests = tuple(held.request for held in self._held.values())
+            in_use = tuple(sorted(self._keys_in_use()))
+            report = CheckpointReport(ctx.now_us, self._round, parts, in_use, requests, (*self._transfers.values(),))
+            ctx.send(self._registration.master, report)
+        if self._records or self._held or self._copies:
+            ctx.set_timer(TIMER, BUSY_US if self._held or self._copies else IDLE_US)
+
+    def _report_waits(self, ctx: Context) -> None:
+        """`why` shows a copy like a download, and a gang's `start_timeout` waits for it."""
+        slow = tuple(
+            SlowContainer(container_id, held.text, held.since_us, FetchState.ADVANCING)
+            for held in self._held.values()
+            if held.text
+            for container_id in held.launches
+        )
+        if slow != self._slow:
+            self._slow = slow
+            ctx.send(local(ctx.name), ReportSlowStarts(TIMER, slow))

@@ -1,0 +1,428 @@
+"""The leader's part in checkpoints: finds them, and has the agents copy them for a launch or out of a drained host.
+
+leader_state/checkpoint_rules.py has the rules. The files go from agent to agent, like those of volumes. Everything here
+follows from the agents' reports, so a new leader begins unfinished copies anew.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from functools import partial
+from itertools import chain
+
+import msgspec
+
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import AgentId, FrameworkId, TaskId, id_number
+from ...protocol.messages.checkpoints import (
+    LIVE,
+    CheckpointReport,
+    CheckpointSteps,
+    CopyStep,
+    Finding,
+    HeldLaunch,
+    HeldPart,
+    LaunchStep,
+    Writer,
+    key_of,
+)
+from ...protocol.messages.operations import TransferReport
+from ...protocol.messages.values.commands import Checkpoint
+from ...protocol.releases import Release
+from ...protocol.resources.bundle import MIB
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from ..composition import timer
+from ..inspection.queries import Candidate, View
+from ..leader_state.checkpoint_rules import Holding, choose_sources, find_missing, may_inherit, newest
+from ..leader_state.entries import AgentEntry
+from ..leader_state.term_tables import TermPart, TermTables
+
+TIMER = "checkpoints"
+PASS_US = 100_000
+PATIENCE_US = 20 * SECOND_US
+"""How long a launch holds its resources while a host that it needs is silent. It then goes back to the queue."""
+CLAIM_US = 3_600 * SECOND_US
+"""A job that has asked for a checkpoint needs it for this long. That is how a waiting rerun keeps an ended job's."""
+RETRY_US = 60 * SECOND_US
+"""A host that could not take a drained host's part is asked again after this time."""
+MAX_COPIES_PER_AGENT = 4
+FIRST_RELEASE = Release(0, 7)
+"""Older agents know no checkpoints."""
+
+_Attempt = tuple[str, int, FrameworkId, str]
+"""Its key and number, its job, and its Unix user."""
+
+
+class _Heard(msgspec.Struct):
+    """An agent's last report, and when it arrived."""
+
+    report: CheckpointReport
+    time_us: int
+
+
+class _Copy(msgspec.Struct, eq=False):
+    """One part on its way to `target`. `move_id` is also the version of its directory there."""
+
+    source: Holding
+    target: AgentId
+    move_id: str = ""
+    """Empty while the copy waits for its turn."""
+    is_complete: bool = False
+    error: str = ""
+    progress: str = "behind other copies"
+
+
+class _Handover(msgspec.Struct):
+    """The way of a checkpoint to all hosts of one attempt."""
+
+    round: int
+    """Only reports that answer a later round are known to be newer than the launch."""
+    since_us: int
+    #: For each host of the attempt, the parts that it needs. None until all hosts concerned have reported.
+    copies: dict[AgentId, list[_Copy]] | None = None
+    error: str = ""
+
+    def step_for(self, agent_id: AgentId, launch: HeldLaunch, awaited: str) -> LaunchStep:
+        step = partial(LaunchStep, launch.key, launch.checkpoint.number)
+        if self.error or self.copies is None or awaited:
+            return step(text=awaited, error=self.error)
+        if agent_id not in self.copies:
+            return step(error="its checkpoint has been given to other hosts")
+        return step(versions=tuple(copy.move_id or copy.source.part.version for copy in self.copies[agent_id]))
+
+
+class Checkpoints(TermPart):
+    """A pass follows each report, and is repeated while anything is on its way."""
+
+    def __init__(self, tables: TermTables) -> None:
+        super().__init__(tables)
+        self._heard: dict[AgentId, _Heard] = {}
+        #: key -> agent -> its parts of that line
+        self._holdings: dict[str, dict[AgentId, list[Holding]]] = {}
+        self._claims_us: dict[str, int] = {}
+        self._handovers: dict[_Attempt, _Handover] = {}
+        self._evacuations: dict[Holding, _Copy] = {}
+        #: (key, agent) -> when and why that agent could not take a part
+        self._refusals: dict[tuple[str, AgentId], tuple[int, str]] = {}
+        #: The agents that get steps in the next pass, even if they have nothing to copy or to launch.
+        self._due: set[AgentId] = set()
+        self._round = 0
+        self._copy_steps: dict[AgentId, list[CopyStep]] = defaultdict(list)
+        self._load = Counter[AgentId]()
+
+    # -- what the agents have
+
+    @handles(CheckpointReport, sender=Sender.AGENT)
+    def on_report(self, ctx: Context, agent: AgentEntry, message: CheckpointReport) -> None:
+        before = self._report_of(agent.agent_id)
+        if before is not None and message.sent_us < before.sent_us:
+            return
+
+        self._forget(agent.agent_id)
+        self._heard[agent.agent_id] = _Heard(message, ctx.now_us)
+        in_use = set(message.in_use)
+        for part in message.parts:
+            holding = Holding(agent.agent_id, part, part.version == LIVE and part.key in in_use)
+            self._holdings.setdefault(part.key, {}).setdefault(agent.agent_id, []).append(holding)
+
+        if before is None or message.round == before.round:  # it is no answer to our steps
+            self._due.add(agent.agent_id)
+        self.timers.arm(ctx, TIMER, 0 if message.launches else PASS_US)
+
+    def _forget(self, agent_id: AgentId) -> None:
+        heard = self._heard.pop(agent_id, None)
+        for key in {part.key for part in heard.report.parts} if heard else ():
+            del self._holdings[key][agent_id]
+            if not self._holdings[key]:
+                del self._holdings[key]
+
+    def _connected(self, agent_id: AgentId) -> AgentEntry | None:
+        agent = self.cluster.agents.get(agent_id)
+        return agent if agent is not None and agent.registered and agent.connected else None
+
+    def _report_of(self, agent_id: AgentId) -> CheckpointReport | None:
+        """The last report of a connected agent, if that has come since the agent registered."""
+        agent = self._connected(agent_id)
+        heard = self._heard.get(agent_id)
+        if agent is None or heard is None or heard.time_us < max(agent.registered_us, agent.reregistered_us):
+            return None
+        return heard.report
+
+    def _is_heard(self, agent_id: AgentId) -> bool:
+        """Whether all parts of the agent are known."""
+        agent = self._connected(agent_id)
+        return agent is not None and (not agent.has_checkpoints or self._report_of(agent_id) is not None)
+
+    def _newest(self, key: str) -> list[Holding]:
+        by_agent = self._holdings.get(key, {})
+        return newest([held for agent_id in by_agent if self._report_of(agent_id) for held in by_agent[agent_id]])
+
+    def _hostname(self, agent_id: AgentId) -> str:
+        agent = self.cluster.any_agent(agent_id)
+        return "a removed host" if agent is None else agent.info.hostname
+
+    # -- finding a checkpoint
+
+    def query(self, view: View, match: Mapping[str, str], _after: int) -> Iterator[Candidate]:
+        """The source of the query that a scheduler repeats while an instance with a checkpoint waits."""
+        try:
+            checkpoint = msgspec.json.decode(match.get("checkpoint", ""), type=Checkpoint)
+        except msgspec.DecodeError as error:
+            raise InvalidInput(f"checkpoint: {error}") from None
+        job = self.cluster.frameworks.get(FrameworkId(match.get("framework_id", "")))
+        role = match.get("role", "")
+        if (
+            job is None
+            or role not in job.info.roles
+            or not self.cluster.access.may_see(view.viewer.principal, job.info)
+        ):
+            return iter(())
+
+        key = key_of(role, checkpoint.line)
+        finding = self._find(key, checkpoint, Writer(job.framework_id, TaskId(""), job.info.principal, ""))
+        if key in self._holdings and not finding.is_final:
+            self._claims_us[key] = view.now_us
+        return iter([("0", partial(dict, msgspec.to_builtins(finding), framework_id=job.framework_id), 1)])
+
+    def _find(self, key: str, checkpoint: Checkpoint, heir: Writer) -> Finding:
+        found = self._newest(key)
+        if not all(may_inherit(heir, holding.part.writer) for holding in found):
+            return Finding("its checkpoint belongs to another user", is_final=True)
+
+        missing = find_missing(checkpoint.expected, found, self._is_heard)
+        if missing is not None:
+            return self._explain_missing(missing.agent_id)
+        for holding in found:
+            if holding.is_in_use:
+                return Finding(f"an earlier attempt still writes its checkpoint on {self._hostname(holding.agent_id)}")
+        if not found:
+            return Finding()
+
+        writer = min((holding.part.writer for holding in found), key=lambda writer: writer.task_id)
+        source = f"{writer.task_id} of job {id_number(writer.framework_id)}"
+        return Finding(source=source, agents=tuple(holding.agent_id for holding in found))
+
+    def _explain_missing(self, origin: AgentId) -> Finding:
+        inactive = (record.agent_id for record in self.cluster.inactive_agents.values() if record.state != "gone")
+        away = [*inactive, *(agent_id for agent_id in self.cluster.agents if not self._is_heard(agent_id))]
+        hostname = self._hostname(origin)
+        if origin in away:
+            return Finding(f"its checkpoint is on {hostname}, which is away")
+        if away:
+            return Finding(
+                f"its checkpoint has left {hostname}, and may be on {self._hostname(away[0])}, which is away"
+            )
+        return Finding(f"its checkpoint was on {hostname}, and no host has it any more", is_final=True)
+
+    # -- the pass
+
+    @timer(TIMER)
+    def run_pass(self, ctx: Context, _rest: str) -> None:
+        for agent_id in [agent_id for agent_id in self._heard if self._report_of(agent_id) is None]:
+            self._forget(agent_id)
+        self._claims_us = {key: at_us for key, at_us in self._claims_us.items() if ctx.now_us < at_us + CLAIM_US}
+        self._refusals = {pair: why for pair, why in self._refusals.items() if ctx.now_us < why[0] + RETRY_US}
+        self._round += 1
+        asked = self._due | self._copy_steps.keys()
+        self._due = set()
+        self._load = Counter({agent_id: len(steps) for agent_id, steps in self._copy_steps.items()})
+        self._copy_steps = defaultdict(list)
+
+        launch_steps = self._advance_handovers(ctx)
+        evacuations = self._advance_evacuations(ctx)
+        for agent_id in sorted({*asked, *self._due, *launch_steps, *self._copy_steps}):
+            agent = self._connected(agent_id)
+            if agent is not None:
+                self._send_steps(ctx, agent, launch_steps.get(agent_id, []), evacuations.get(agent_id))
+        if self._handovers or self._evacuations:
+            self.timers.arm(ctx, TIMER, PASS_US)
+
+    def _send_steps(self, ctx: Context, agent: AgentEntry, launches: list[LaunchStep], evacuation: str | None) -> None:
+        report = self._report_of(agent.agent_id)
+        parts = report.parts if report else ()
+        steps = CheckpointSteps(
+            self.term.number,
+            self._round,
+            tuple(self._copy_steps.get(agent.agent_id, ())),
+            tuple(launches),
+            superseded=tuple(filter(self._is_superseded, parts)),
+            released=tuple(part.key for part in parts if not self._is_needed(part)),
+            evacuation=evacuation,
+        )
+        ctx.send(agent.address, steps)
+
+    def _is_superseded(self, part: HeldPart) -> bool:
+        later = (holding.part for holding in self._newest(part.key) if holding.part.number > part.number)
+        return any(may_inherit(other.writer, part.writer) for other in later)
+
+    def _is_needed(self, part: HeldPart) -> bool:
+        return part.writer.framework_id in self.cluster.frameworks or part.key in self._claims_us
+
+    def _advance_copy(self, ctx: Context, copy: _Copy) -> None:
+        """Pass each side's report to the other, and note the copy's end."""
+        source = copy.source.agent_id
+        for agent_id in (copy.target,) if copy.is_complete else (source, copy.target):
+            if self._connected(agent_id) is None:
+                copy.error = f"{self._hostname(agent_id)} went away during the copy"
+        if copy.error or copy.is_complete:
+            return
+        if not copy.move_id and max(self._load[source], self._load[copy.target]) < MAX_COPIES_PER_AGENT:
+            copy.move_id = f"{ctx.rng.getrandbits(64):016x}"
+            self._load.update((source, copy.target))
+        if not copy.move_id:
+            return
+
+        sent = self._transfer_of(source, copy)
+        received = self._transfer_of(copy.target, copy)
+        copy.progress = f"{sent.copied_bytes // MIB:,} of {sent.total_bytes // MIB:,} MiB"
+        if sent.error or received.error:
+            copy.error = f"{self._hostname(source if sent.error else copy.target)}: {sent.error or received.error}"
+        elif not (sent.digest and received.digest):
+            self._copy_steps[source].append(CopyStep(copy.source.part, is_source=True, peer=received))
+            self._copy_steps[copy.target].append(CopyStep(copy.source.part, is_source=False, peer=sent))
+        elif sent.digest == received.digest:
+            copy.is_complete = True
+        else:
+            copy.error = f"the copy on {self._hostname(copy.target)} differs from the original"
+
+    def _transfer_of(self, agent_id: AgentId, copy: _Copy) -> TransferReport:
+        report = self._report_of(agent_id)
+        transfers = report.transfers if report else ()
+        return next((side for side in transfers if side.move_id == copy.move_id), TransferReport(copy.move_id))
+
+    # -- launches
+
+    def _advance_handovers(self, ctx: Context) -> dict[AgentId, list[LaunchStep]]:
+        attempts: dict[_Attempt, dict[AgentId, HeldLaunch]] = defaultdict(dict)
+        for agent_id, heard in self._heard.items():
+            for launch in heard.report.launches:
+                writer = launch.writer
+                attempts[launch.key, launch.checkpoint.number, writer.framework_id, writer.user][agent_id] = launch
+        known = self._handovers
+        self._handovers = {name: known.get(name) or _Handover(self._round - 1, ctx.now_us) for name in attempts}
+
+        steps: dict[AgentId, list[LaunchStep]] = defaultdict(list)
+        for attempt, launches in attempts.items():
+            handover = self._handovers[attempt]
+            if handover.copies is None and not handover.error:
+                self._plan(ctx, handover, launches)
+            awaited = self._advance_handover(ctx, handover)
+            for agent_id, launch in launches.items():
+                steps[agent_id].append(handover.step_for(agent_id, launch, awaited))
+        return steps
+
+    def _plan(self, ctx: Context, handover: _Handover, launches: Mapping[AgentId, HeldLaunch]) -> None:
+        """Decide what each host copies, once all hosts concerned have answered; or give the launch up."""
+        launch = next(iter(launches.values()))
+        checkpoint = launch.checkpoint
+        found = self._newest(launch.key)
+        concerned = {*(part.agent_id for part in checkpoint.expected), *(holding.agent_id for holding in found)}
+        silent = {agent_id for agent_id in concerned if self._is_answer_due(agent_id, handover)}
+        self._due |= silent
+
+        finding = self._find(launch.key, checkpoint, launch.writer)
+        problem = finding.problem
+        if silent or len(launches) < checkpoint.host_count:
+            problem = "a host that is needed for its checkpoint does not answer"
+        elif found and found[0].part.number >= checkpoint.number:
+            handover.error = "its checkpoint has been given to another task meanwhile"
+        elif any(holding.part.writer.user != launch.writer.user for holding in found):
+            handover.error = "its checkpoint belongs to another Unix user"
+        elif finding.is_final:
+            handover.error = problem
+        elif not problem:
+            handover.copies = {
+                target: [
+                    _Copy(held, target, is_complete=held.agent_id == target) for held in choose_sources(found, target)
+                ]
+                for target in launches
+            }
+        if problem and ctx.now_us > handover.since_us + PATIENCE_US:
+            handover.error = problem
+
+    def _is_answer_due(self, agent_id: AgentId, handover: _Handover) -> bool:
+        report = self._report_of(agent_id)
+        return self._connected(agent_id) is not None and (report is None or report.round <= handover.round)
+
+    def _advance_handover(self, ctx: Context, handover: _Handover) -> str:
+        """Go on with the copies. Returns what all hosts of the attempt wait for; empty if no copy is left."""
+        awaited = ""
+        for copy in chain.from_iterable((handover.copies or {}).values()):
+            if not handover.error:
+                self._advance_copy(ctx, copy)
+                handover.error = copy.error and f"its checkpoint could not be copied: {copy.error}"
+            if not (awaited or copy.is_complete):
+                awaited = f"copying its checkpoint from {self._hostname(copy.source.agent_id)}: {copy.progress}"
+        return awaited
+
+    # -- drains
+
+    def _advance_evacuations(self, ctx: Context) -> dict[AgentId, str]:
+        """Copy the parts of drained hosts. Returns `CheckpointSteps.evacuation` for those that wait for no copy."""
+        before, self._evacuations = self._evacuations, {}
+        launching = {key for key, *_ in self._handovers}
+        verdicts = {}
+        for agent in self.cluster.vacating.values():
+            report = self._report_of(agent.agent_id)
+            if report is None or agent.drain is None or not agent.emptied_us:
+                continue
+
+            problems: list[str | None] = []
+            for holding in filter(self._is_at_stake, self._holdings_of(agent.agent_id, report)):
+                is_awaited = holding.is_in_use or holding.part.key in launching
+                problems.append(None if is_awaited else self._evacuate(ctx, holding, before.get(holding)))
+            if None not in problems:
+                verdicts[agent.agent_id] = next(filter(None, problems), "")
+        return verdicts
+
+    def _holdings_of(self, agent_id: AgentId, report: CheckpointReport) -> Iterator[Holding]:
+        for key in dict.fromkeys(part.key for part in report.parts):
+            yield from self._holdings[key][agent_id]
+
+    def _is_at_stake(self, holding: Holding) -> bool:
+        """Whether an attempt could still want the part, and no host that stays has it."""
+        part = holding.part
+        if self._is_superseded(part) or (part.has_finished and not self._is_needed(part)):
+            return False
+        twins = (other for other in self._newest(part.key) if other.part.origin == part.origin)
+        return all(self.cluster.agents[twin.agent_id].drain is not None for twin in twins)
+
+    def _evacuate(self, ctx: Context, holding: Holding, copy: _Copy | None) -> str | None:
+        """Returns None while the part is being copied, and otherwise why a job would lose it with its host."""
+        part = holding.part
+        if copy is None:
+            target = self._choose_target(part)
+            if target is None:
+                errors = (error for (key, _), (_, error) in self._refusals.items() if key == part.key)
+                why = next(errors, "no other host can take it")
+                job = id_number(part.writer.framework_id)
+                return (
+                    f"job {job}, namely the checkpoint of {part.writer.task_id}: {why}" if self._is_needed(part) else ""
+                )
+            copy = _Copy(holding, target)
+
+        self._advance_copy(ctx, copy)
+        if copy.is_complete and not copy.error:
+            received = self._transfer_of(copy.target, copy)
+            is_draining = self.cluster.agents[copy.target].drain is not None
+            copy.error = "the new host is being drained" if is_draining else received.error
+            self._copy_steps[copy.target].append(CopyStep(part, is_source=False, peer=received, is_kept=True))
+        if copy.error:
+            ctx.warn("checkpoint_not_copied", task=part.writer.task_id, text=copy.error)
+            self._refusals[part.key, copy.target] = (ctx.now_us, copy.error)
+        else:
+            self._evacuations[holding] = copy
+        return None
+
+    def _choose_target(self, part: HeldPart) -> AgentId | None:
+        """Lasting hosts come first. Ephemeral ones take nothing of ended jobs, which would wander among them."""
+        hosts = [
+            agent
+            for agent in self.cluster.agents.values()
+            if self._connected(agent.agent_id) and agent.ready and agent.info.release >= FIRST_RELEASE
+            if (part.key, agent.agent_id) not in self._refusals and (self._is_needed(part) or not agent.info.ephemeral)
+        ]
+        best = min(hosts, key=lambda agent: (agent.info.ephemeral, self._load[agent.agent_id]), default=None)
+        return None if best is None else best.agent_id

@@ -1,0 +1,78 @@
+"""Merges the parts of a checkpoint on one disk, by hard links: nothing is copied, and the parts stay as they are.
+
+Tasks have filled all these directories. So each step names one entry of an open directory, and follows no link.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+import stat
+from collections.abc import Sequence
+from pathlib import Path
+
+from ..inside import closed_after, remove_all
+from ..transfer.records import MAX_DEPTH
+from .sync import sync_tree
+
+_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+
+
+def merge_directories(target: Path, sources: Sequence[Path]) -> None:
+    """Add the entries of `sources` to `target`, and write that to disk. Of two entries with one name, the newer stays,
+    unless both are directories. After an interruption, the merge can be repeated. Raises OSError."""
+    for source in sources:
+        with closed_after(os.open(source, _DIRECTORY)) as above, closed_after(os.open(target, _DIRECTORY)) as into:
+            _merge(above, into, is_new=not os.listdir(into), depth=0)  # noqa: PTH208 - a descriptor
+    if sources:
+        sync_tree(target, changed_since_s=0)
+
+
+def _merge(source: int, target: int, *, is_new: bool, depth: int) -> None:
+    if depth > MAX_DEPTH:
+        raise OSError(f"its folders are nested more than {MAX_DEPTH} deep")
+    about = os.fstat(source)
+    modified_ns = about.st_mtime_ns if is_new else max(about.st_mtime_ns, os.fstat(target).st_mtime_ns)
+
+    for name in os.listdir(source):
+        _merge_entry(source, target, name, depth)
+
+    if is_new:
+        os.fchown(target, about.st_uid, about.st_gid)
+        os.fchmod(target, stat.S_IMODE(about.st_mode))
+        for attribute in os.listxattr(source):
+            if attribute.startswith(("user.", "system.posix_acl_")):
+                os.setxattr(target, attribute, os.getxattr(source, attribute))
+    os.utime(target, ns=(modified_ns, modified_ns))
+
+
+def _merge_entry(source: int, target: int, name: str, depth: int) -> None:
+    theirs = os.lstat(name, dir_fd=source)
+    ours = None
+    with contextlib.suppress(FileNotFoundError):
+        ours = os.lstat(name, dir_fd=target)
+
+    is_directory = stat.S_ISDIR(theirs.st_mode)
+    if ours is not None and not (is_directory and stat.S_ISDIR(ours.st_mode)):
+        if ours.st_mtime_ns >= theirs.st_mtime_ns:
+            return
+        if is_directory or stat.S_ISDIR(ours.st_mode):
+            remove_all(Path(f"/proc/self/fd/{target}", name))
+            ours = None
+
+    if not is_directory:
+        temporary = f".merging-{secrets.token_hex(8)}"
+        os.link(name, temporary, src_dir_fd=source, dst_dir_fd=target, follow_symlinks=False)
+        os.rename(temporary, name, src_dir_fd=target, dst_dir_fd=target)
+        return
+
+    if ours is None:
+        os.mkdir(name, 0o700, dir_fd=target)
+    with (
+        closed_after(os.open(name, _DIRECTORY, dir_fd=source)) as inner_source,
+        closed_after(os.open(name, _DIRECTORY, dir_fd=target)) as inner_target,
+    ):
+        # A directory that an interrupted merge has made still belongs to the agent.
+        is_new = ours is None or ours.st_uid == os.geteuid() != theirs.st_uid
+        _merge(inner_source, inner_target, is_new=is_new, depth=depth + 1)

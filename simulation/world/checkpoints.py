@@ -1,0 +1,37 @@
+"""What is in a simulated host's checkpoint folders. Every process is taken to write to its folder until its end."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+
+from ...protocol import environment
+from ...protocol.messages.checkpoints import ROLE
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.operations import VolumeDirectory
+
+Contents = dict[tuple[str, str], float]
+"""A job's id and a task's id -> up to which true time, in microseconds, the folder has what that task has written."""
+
+
+class FakeCheckpoints:
+    """The folders of one machine."""
+
+    def __init__(self) -> None:
+        self.contents: dict[VolumeDirectory, Contents] = {}
+        self.found: dict[str, Contents] = {}
+        """What each container has found at its start."""
+
+    def note_start(self, launch: LaunchContainer) -> None:
+        for volume in launch.volumes:
+            if volume.directory.role == ROLE:
+                contents = self.contents.setdefault(volume.directory, {})
+                self.found[launch.container_id] = dict(contents)
+                contents[launch.framework_id, launch.env[environment.TASK_ID]] = math.inf
+
+    def add(self, target: VolumeDirectory, sources: Iterable[Contents], read_us: float = math.inf) -> None:
+        """Add to a folder what was in others at the time `read_us`."""
+        contents = self.contents.setdefault(target, {})
+        for source in sources:
+            for writer, until_us in source.items():
+                contents[writer] = max(contents.get(writer, 0), min(until_us, read_us))

@@ -1,0 +1,246 @@
+"""Attempts inherit their checkpoint folder in a simulated cluster, whatever stops them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from mesos_actor.features.jobs.batch.checkpoints import SOURCE_LABEL, key_of
+from mesos_actor.protocol.ids import FrameworkId, OperationId
+from mesos_actor.protocol.messages.checkpoints import ROLE
+from mesos_actor.protocol.messages.clients import MarkAgentGone
+from mesos_actor.protocol.messages.records import USER_KEY
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.judge.record import Process
+from mesos_actor.testing import SimCluster, cluster
+from tests.features.jobs.job_cluster import ask, instruct, outcome, rows, submit
+from tests.simulation.cluster.drain_scene import drain, fail_over, load
+
+pytestmark = pytest.mark.slow
+
+
+def spec(**keys: Any) -> dict[str, Any]:
+    group = {"name": "t", "command": ["sleep", "99999"], "cpus": 3, "checkpoint": "out"}
+    return {"name": "train", "task": [group | keys]}
+
+
+def train(hosts: int = 2, **keys: Any) -> tuple[SimCluster, FrameworkId]:
+    sim = cluster(hosts)
+    sim.run(3)
+    job = submit(sim, "batch", spec(**keys))
+    sim.until(lambda: sum(load(sim)) == keys.get("instances", 1))
+    sim.run(5)
+    return sim, job
+
+
+def first_host(sim: SimCluster) -> SimAgent:
+    return next(agent for agent in sim.agents if agent.name == sim.ledger()[0].host)
+
+
+def other_host(sim: SimCluster) -> SimAgent:
+    return next(agent for agent in sim.agents if agent is not first_host(sim))
+
+
+def drain_first_host(sim: SimCluster, **fields: Any) -> None:
+    drain(sim, sim.agents.index(first_host(sim)), **fields)
+
+
+def await_start(sim: SimCluster, count: int = 2) -> Process:
+    sim.until(lambda: len(sim.ledger()) >= count, 300)
+    return sim.ledger()[count - 1]
+
+
+def has_all_of(later: Process, earlier: Process) -> bool:
+    return later.inherited.get((earlier.job_id, earlier.task_id), 0) >= earlier.end_s
+
+
+def folders(agent: SimAgent) -> list[str]:
+    return [directory.version for directory in agent.volumes if directory.role == ROLE]
+
+
+def wait_text(sim: SimCluster, job: FrameworkId) -> str:
+    (row,) = rows(sim, "frameworks", framework_id=job)
+    return str(row.get("checkpoint_wait", ""))
+
+
+def test_attempts_return_to_their_own_hosts_where_nothing_is_copied() -> None:
+    sim, job = train(hosts=5, instances=3)
+    homes = {process.index: process.host for process in sim.ledger()}
+
+    for count, index in enumerate((2, 0, 1), start=4):
+        instruct(sim, job, "requeue", tasks=[f"t.{index}"])
+        later = await_start(sim, count)
+        assert later.host == homes[index]
+        assert list(later.inherited) == [(job, f"t.{index}")]
+        assert all(folders(agent) in ([], ["live"]) for agent in sim.agents)
+
+    sources = {task["task_id"]: task["labels"][SOURCE_LABEL] for task in rows(sim, "tasks")}
+    assert sources["t.0"] == ""
+    assert sources["t.0.1"].startswith("t.0 of job ")
+
+
+@pytest.mark.parametrize(
+    "keys", [{"time_limit": 10, "requeues": 1}, {"command": ["sim-task", "10", "1"], "retries": 1}]
+)
+def test_a_time_limit_and_a_retry_keep_the_folder(keys: dict[str, Any]) -> None:
+    sim, _ = train(**keys)
+
+    assert has_all_of(await_start(sim), sim.ledger()[0])
+
+
+def test_after_a_drain_each_rank_finds_the_files_of_all_ranks_and_the_old_copy_goes() -> None:
+    sim, _ = train(hosts=3, instances=2, gang=True)
+
+    drain_first_host(sim)
+    await_start(sim, 4)
+    sim.run(30)
+
+    earlier, later = sim.ledger()[:2], sim.ledger()[2:]
+    assert all(has_all_of(rank, writer) for rank in later for writer in earlier)
+    assert sorted(map(folders, sim.agents)) == [[], ["live"], ["live"]]
+
+
+FAULTS: dict[str, Callable[[SimCluster], None]] = {
+    "the old host loses power": lambda sim: first_host(sim).crash(machine=True),
+    "the new host loses power": lambda sim: other_host(sim).crash(machine=True),
+    "the old agent is killed": lambda sim: first_host(sim).crash(),
+    "the new agent is killed": lambda sim: other_host(sim).crash(),
+    "the leader changes": fail_over,
+}
+
+
+@pytest.mark.parametrize("after_s", [0, 0.6, 1.3])
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_fault_during_the_copy_loses_nothing_and_leaves_nothing(fault: str, after_s: float) -> None:
+    sim, _ = train()
+    drain_first_host(sim)
+    sim.until(lambda: bool(folders(other_host(sim))))
+    sim.run(after_s)
+
+    FAULTS[fault](sim)
+    sim.run(5)
+    for agent in sim.agents:
+        agent.start()
+    sim.run(90)
+
+    *earlier, last = sim.ledger()
+    assert earlier
+    assert last.works_at(sim.now_s)
+    assert all(has_all_of(last, writer) for writer in earlier)
+    assert (folders(first_host(sim)), folders(other_host(sim))) == ([], ["live"])
+
+
+def test_the_instance_waits_without_resources_while_its_host_is_away() -> None:
+    sim, job = train()
+
+    first_host(sim).crash(machine=True)
+    sim.run(400)
+    fail_over(sim)
+    sim.run(20)
+
+    assert len(sim.ledger()) == 1
+    assert not sim.in_use()
+    assert wait_text(sim, job) == f"t.0 waits for up to 1d: its checkpoint is on {first_host(sim).name}, which is away"
+    first_host(sim).start()
+    assert has_all_of(await_start(sim), sim.ledger()[0])
+
+
+def test_a_host_that_was_only_cut_off_goes_on_with_its_attempt() -> None:
+    sim, job = train()
+
+    first_host(sim).crash()
+    sim.run(400)
+    first_host(sim).start()
+    sim.run(60)
+
+    (process,) = sim.ledger()
+    assert process.works_at(sim.now_s)
+    assert wait_text(sim, job) == ""
+
+
+def rerun(sim: SimCluster, job: FrameworkId, lineage: bytes, principal: str) -> FrameworkId:
+    assert outcome(sim, job).startswith("failed")
+    return submit(sim, "batch", spec(), principal, padding={USER_KEY + key_of(("t", 0)): lineage})
+
+
+def lineage_of(job: FrameworkId) -> bytes:
+    """What an attacker can write too: it names the line, and expects the first attempt's part on a host."""
+    return f'{{"line": "{job}/t/0", "number": 1, "expected": [[1, "nowhere", true]]}}'.encode()
+
+
+@pytest.mark.parametrize("keys", [{}, {"gang": True, "instances": 2}])
+def test_after_its_wait_the_instance_fails_and_its_checkpoint_stays(keys: dict[str, Any]) -> None:
+    sim, job = train(hosts=3, checkpoint_wait="10m", **keys)
+
+    first_host(sim).crash(machine=True)
+
+    assert f"after 10m, its checkpoint is on {first_host(sim).name}, which is away" in outcome(sim, job)
+    first_host(sim).start()
+    sim.run(600)
+    assert folders(first_host(sim)) == ["live"]
+
+
+def test_only_its_owners_rerun_gets_the_checkpoint_of_a_job() -> None:
+    sim, job = train(command=["sim-task", "10", "1"])
+
+    assert "belongs to another user" in outcome(sim, rerun(sim, job, lineage_of(job), "bob"))
+    rerun(sim, job, lineage_of(job), "ann")
+    assert has_all_of(await_start(sim), sim.ledger()[0])
+
+
+def test_a_host_that_is_removed_in_order_gives_up_its_checkpoint_first() -> None:
+    sim, job = train()
+    instruct(sim, job, "update", hold=True)
+    agent_id = first_host(sim).agent_id
+
+    drain_first_host(sim, mark_gone=True)
+    sim.until(lambda: agent_id not in sim.leader.cluster.agents, 120)
+    first_host(sim).crash(machine=True)
+    instruct(sim, job, "update", hold=False)
+
+    assert has_all_of(await_start(sim), sim.ledger()[0])
+
+
+def test_the_only_host_is_drained_but_not_removed() -> None:
+    sim, _ = train(hosts=1)
+
+    drain_first_host(sim, mark_gone=True)
+    sim.run(120)
+
+    (host,) = rows(sim, "agents", "cluster")
+    assert (host["state"], host["mode"]) == ("active", "drained")
+    assert "the checkpoint of t.0: no other host can take it" in host["at_stake"]["results"]
+
+
+def test_the_instance_fails_at_once_if_its_checkpoint_has_gone_with_its_host() -> None:
+    sim, job = train()
+    agent_id = first_host(sim).agent_id
+    first_host(sim).crash(machine=True)
+    sim.run(200)
+
+    answer = ask(sim, MarkAgentGone(OperationId("gone"), agent_id), "cluster")
+
+    assert isinstance(answer, OperationResult) and answer.ok
+    assert "no host has it any more" in outcome(sim, job)
+    assert len(sim.ledger()) == 1
+
+
+def test_a_checkpoint_outlasts_sandboxes_until_its_job_has_ended() -> None:
+    sim = cluster(0)
+    agent = sim.add_agent(settings={"gc_delay_ms": 100_000})
+    job = submit(sim, "batch", spec(command=["sim-task", "20", "0"]))
+    await_start(sim, 1)
+    instruct(sim, job, "update", hold=True)
+    instruct(sim, job, "requeue", tasks=["t.0"])
+    sim.run(400)
+    instruct(sim, job, "update", hold=False)
+
+    assert has_all_of(await_start(sim), sim.ledger()[0])
+    assert outcome(sim, job) == "finished"
+    sim.run(90)
+    assert folders(agent) == ["live"]
+    sim.run(600)
+    assert folders(agent) == []

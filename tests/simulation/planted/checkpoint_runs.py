@@ -1,0 +1,19 @@
+"""Plays drawn trainings, in a process that may have a planted bug."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from mesos_actor.simulation.drawing.trainings import draw_training_run
+from mesos_actor.simulation.runs.trial import play
+from mesos_actor.simulation.world.plan import Plan
+
+
+def broken_promises(seeds: Iterable[int]) -> str:
+    """Return the error of the first run that fails; empty if none does."""
+    for seed in seeds:
+        trial = draw_training_run(seed)
+        error = play(trial, Plan.of(trial.faults)).error
+        if error is not None:
+            return f"seed {seed}: {error}"
+    return ""

@@ -7,7 +7,7 @@ it is on disk. Held launches and copies are only in memory: a restarted agent dr
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 import msgspec
 from msgspec.structs import replace
@@ -127,6 +127,12 @@ class Checkpoints:
     @on_event("recovered")
     def load(self, _ctx: Context, records: Mapping[str, Record]) -> None:
         self._records = {record.key: record for record in records.values() if isinstance(record, CheckpointRecord)}
+
+    def directories(self) -> Iterator[VolumeDirectory]:
+        """Yield all directories that the agent has recorded, and so will delete in time."""
+        for key, record in self._records.items():
+            for version in (*record.scratch, *(part.version for part in record.parts)):
+                yield directory_of(key, version)
 
     def _record_of(self, key: str) -> CheckpointRecord:
         return self._records.get(key) or CheckpointRecord(key)

@@ -43,8 +43,6 @@ TIMER = "checkpoints"
 PASS_US = 100_000
 PATIENCE_US = 20 * SECOND_US
 """How long a launch holds its resources while a host that it needs is silent. It then goes back to the queue."""
-CLAIM_US = 3_600 * SECOND_US
-"""A job that has asked for a checkpoint needs it for this long. That is how a waiting rerun keeps an ended job's."""
 RETRY_US = 60 * SECOND_US
 """A host that could not take a drained host's part is asked again after this time."""
 MAX_COPIES_PER_AGENT = 4
@@ -101,7 +99,8 @@ class Checkpoints(TermPart):
         self._heard: dict[AgentId, _Heard] = {}
         #: key -> agent -> its parts of that line
         self._holdings: dict[str, dict[AgentId, list[Holding]]] = {}
-        self._claims_us: dict[str, int] = {}
+        #: key -> the job that has last asked for it. That is how a waiting rerun keeps an ended job's checkpoint.
+        self._claims: dict[str, FrameworkId] = {}
         self._handovers: dict[_Attempt, _Handover] = {}
         self._evacuations: dict[Holding, _Copy] = {}
         #: (key, agent) -> when and why that agent could not take a part
@@ -183,7 +182,7 @@ class Checkpoints(TermPart):
         key = key_of(role, checkpoint.line)
         finding = self._find(key, checkpoint, Writer(job.framework_id, TaskId(""), job.info.principal, ""))
         if key in self._holdings and not finding.is_final:
-            self._claims_us[key] = view.now_us
+            self._claims[key] = job.framework_id
         return iter([("0", partial(dict, msgspec.to_builtins(finding), framework_id=job.framework_id), 1)])
 
     def _find(self, key: str, checkpoint: Checkpoint, heir: Writer) -> Finding:
@@ -222,7 +221,7 @@ class Checkpoints(TermPart):
     def run_pass(self, ctx: Context, _rest: str) -> None:
         for agent_id in [agent_id for agent_id in self._heard if self._report_of(agent_id) is None]:
             self._forget(agent_id)
-        self._claims_us = {key: at_us for key, at_us in self._claims_us.items() if ctx.now_us < at_us + CLAIM_US}
+        self._claims = {key: job for key, job in self._claims.items() if job in self.cluster.frameworks}
         self._refusals = {pair: why for pair, why in self._refusals.items() if ctx.now_us < why[0] + RETRY_US}
         self._round += 1
         asked = self._due | self._copy_steps.keys()
@@ -258,7 +257,7 @@ class Checkpoints(TermPart):
         return any(may_inherit(other.writer, part.writer) for other in later)
 
     def _is_needed(self, part: HeldPart) -> bool:
-        return part.writer.framework_id in self.cluster.frameworks or part.key in self._claims_us
+        return part.writer.framework_id in self.cluster.frameworks or part.key in self._claims
 
     def _advance_copy(self, ctx: Context, copy: _Copy) -> None:
         """Pass each side's report to the other, and note the copy's end."""

@@ -67,7 +67,12 @@ class NoVolumeIsLost(ClusterInvariant):
             self._judge(machine)
             resources = machine.actor.resources
             entry = master and master.cluster.agents.get(machine.agent_id)
-            if left := machine.volumes.keys() - {*resources.record.directories, *resources.record.to_delete}:
+            known = {
+                *resources.record.directories,
+                *resources.record.to_delete,
+                *machine.actor.checkpoints.directories(),
+            }
+            if left := machine.volumes.keys() - known:
                 self.fail(f"{machine.name} keeps the data of destroyed volumes: {sorted(map(str, left))}")
             is_settled = entry and entry.ledger and entry.ledger.version == resources.record.version
             if entry and is_settled and entry.connected and entry.total != resources.total:

@@ -50,10 +50,16 @@ def may_await_checkpoint(facts: Facts, job: JobTrace, group: TaskSection, from_s
     return bool(group.checkpoint) and any(from_s <= away.end_s + RECOVERY_S for away in _absences(facts, job, to_s))
 
 
+def _is_own_rerun(facts: Facts, job: JobTrace) -> bool:
+    return any(other is not job and (other.user, other.name) == (job.user, job.name) for other in facts.record.jobs)
+
+
 def may_have_lost_checkpoint(facts: Facts, job: JobTrace, group: TaskSection, time_s: float) -> bool:
     """Whether Exemption.CHECKPOINT_IS_LOST may hold for the group by then."""
     if not group.checkpoint:
         return False
+    if job.inherits_checkpoints and not _is_own_rerun(facts, job):
+        return True
     if any(host.gone_s <= time_s for host in facts.hosts.values()):
         return True
     if any(cordon.is_removal and cordon.sent_s <= time_s for cordon in facts.record.cordons):

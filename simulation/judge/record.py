@@ -320,6 +320,8 @@ class JobTrace(msgspec.Struct, kw_only=True, eq=False):
     is_rerun: bool = False
     leaves_instances: bool = False
     """Whether it is a rerun of only some of the instances that had not finished."""
+    inherits_checkpoints: bool = False
+    """Whether it was submitted to go on from the checkpoints of another job."""
     role_lost_s: float = NEVER
     """When the access table first denied its owner its role."""
     ended_s: float = NEVER

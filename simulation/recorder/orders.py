@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from ...features.jobs.batch.checkpoints import read_lineages
 from ...features.jobs.batch.records import LEFTOVERS
 from ...features.jobs.batch.scheduler import Batch
 from ...features.jobs.cron import SCHEDULED_TIME
@@ -267,6 +268,7 @@ class Orders:
 
         job.is_rerun = AGAIN_LABEL in submission.labels
         job.leaves_instances = LEFTOVERS in kept
+        job.inherits_checkpoints = bool(read_lineages(kept))
         if CRON_LABEL in submission.labels:
             self._cron_runs.add(job)
             job.cron_id = submission.labels[CRON_LABEL]

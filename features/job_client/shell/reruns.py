@@ -161,7 +161,7 @@ def _own_attempts(cluster: Connection, chain: Sequence[_Earlier]) -> list[_Earli
 
 
 def _own_checkpoints(cluster: Connection, chain: Sequence[_Earlier], chosen: Selection) -> dict[str, bytes]:
-    """Return `Draft.checkpoints`. Another user's records could name any checkpoint of this user, so they do not count."""
+    """Return `Draft.checkpoints`. Another user's records do not count, since they could name any checkpoint."""
     everybodys = inherited_records([earlier.kept for earlier in chain], chosen)
     if not everybodys:
         return {}

@@ -28,7 +28,7 @@ def spec(**keys: Any) -> dict[str, Any]:
 
 
 def train(hosts: int = 2, **keys: Any) -> tuple[SimCluster, FrameworkId]:
-    sim = cluster(hosts)
+    sim = cluster(hosts, resources="cpus:4;mem:1024;ports:[1000-1099]")
     sim.run(3)
     job = submit(sim, "batch", spec(**keys))
     sim.until(lambda: sum(load(sim)) == keys.get("instances", 1))

@@ -20,11 +20,15 @@ from mesos_actor._version import __version__
 
 ADDITIONS: frozenset[str] = frozenset(
     {
+        "Checkpoint",
         "CheckpointRecord",
         "Command.checkpoint",
+        "ExpectedPart",
+        "HeldPart",
         "TaskSpec.checkpoint",
         "TaskSpec.checkpoint_wait",
         "TransferJob.takes_user_of_role",
+        "Writer",
     }
 )
 """The stored classes and fields that are new in this release, such as `PoolRecord` or `Shape.umask`. It is emptied when

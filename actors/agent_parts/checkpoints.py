@@ -160,10 +160,18 @@ class Checkpoints:
         self._store(ctx, CheckpointRecord(part.key, (*others, part), scratch))
 
     def _keys_in_use(self) -> set[str]:
-        waiting = {name for held in self._held.values() for name in held.launches}
-        runs = (run for name, run in self._workload.containers.items() if name not in waiting)
-        keys = (run.checkpoint_key for run in runs if isinstance(run, TaskRun) and not run.stream.terminal)
-        return {*filter(None, keys), *self._merging}
+        keys = set(self._merging)
+        for run in self._workload.containers.values():
+            if (
+                isinstance(run, TaskRun)
+                and run.task.command
+                and run.task.command.checkpoint
+                and not run.stream.terminal
+            ):
+                part = self._live_part(run.checkpoint_key)
+                if part is not None and run.task.command.checkpoint.number <= part.number:  # a later one still waits
+                    keys.add(part.key)
+        return keys
 
     def _keys_being_read(self) -> set[str]:
         return {step.part.key for step in self._copies.values() if step.is_source}

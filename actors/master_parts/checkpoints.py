@@ -323,7 +323,11 @@ class Checkpoints(TermPart):
 
         finding = self._find(launch.key, checkpoint, launch.writer)
         problem = finding.problem
-        if silent or len(launches) < checkpoint.host_count:
+        if len(launches) < checkpoint.host_count:
+            handover.since_us = (
+                ctx.now_us
+            )  # other ranks have init steps, and the gang's `start_timeout` bounds the wait
+        elif silent:
             problem = "a host that is needed for its checkpoint does not answer"
         elif found and found[0].part.number >= checkpoint.number:
             handover.error = "its checkpoint has been given to another task meanwhile"

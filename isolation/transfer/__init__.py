@@ -1,4 +1,4 @@
-"""Copies the files of persistent volumes from one agent to another. actors/leader_state/move_rules.py says when.
+"""Copies the files of volumes and checkpoints between agents. move_rules.py and checkpoint_rules.py say when.
 
 port.py      the port `transfers`, with a thread for each side of a move
 link.py      the two sides' conversation, over an encrypted link that a master can relay

@@ -18,6 +18,7 @@ LEASE = re.compile(r'(?<![A-Za-z"])(lease|LEASE)|Lease')
 """Not in quotes, where the word is an encoded name or Linux's capability."""
 LAUNCH_PATH = (
     "actors/agent.py",
+    "actors/agent_parts/checkpoints.py",
     "actors/agent_parts/executors.py",
     "actors/agent_parts/launches.py",
     "actors/agent_parts/registration.py",

@@ -130,7 +130,8 @@ def test_a_fault_during_the_copy_loses_nothing_and_leaves_nothing(fault: str, af
     assert earlier
     assert last.works_at(sim.now_s)
     assert all(has_all_of(last, writer) for writer in earlier)
-    assert (folders(first_host(sim)), folders(other_host(sim))) == ([], ["live"])
+    assert folders(first_host(sim)) == []
+    assert folders(other_host(sim)) == ["live"]
 
 
 def test_the_instance_waits_without_resources_while_its_host_is_away() -> None:
@@ -211,7 +212,8 @@ def test_the_only_host_is_drained_but_not_removed() -> None:
     sim.run(120)
 
     (host,) = rows(sim, "agents", "cluster")
-    assert (host["state"], host["mode"]) == ("active", "drained")
+    assert host["state"] == "active"
+    assert host["mode"] == "drained"
     assert "the checkpoint of t.0: no other host can take it" in host["at_stake"]["results"]
 
 

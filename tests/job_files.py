@@ -33,6 +33,7 @@ _SMALLEST: dict[str, dict[str, Any]] = {
     "readiness_check": {"tcp": True},
 }
 _NEEDS: dict[str, dict[str, Any]] = {
+    "checkpoint_wait": {"checkpoint": "out"},
     "gpu_model": {"gpus": 1},
     "gpu_mem": {"gpus": 1},
     "start_timeout": {"gang": True},

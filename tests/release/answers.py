@@ -48,6 +48,7 @@ def sample_answers() -> dict[str, Any]:
     needs = Needs(Role("shop"), Resources.of(cpus=1))
     matches = {
         "why": {"framework_id": str(batch)},
+        "checkpoints/find": {"checkpoint": '{"path": "out", "line": "", "number": 1}'},
         "endpoints": {"service": "web"},
         "fit": Needs(Role("shop"), Resources.of(cpus=100)).match(),
         "memory-share": needs.match(),

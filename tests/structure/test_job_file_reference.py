@@ -77,6 +77,8 @@ def test_the_schema_and_the_parser_agree(key: Key) -> None:
         values = [[[0]], 30, "30", "500ms", "0:00:10", -1, "soon", ""]
     if key.name == "gpu_mem":  # nor that a size is at least 1 GiB
         values = [[[0]], 1_024, "24576", "1G", "1.5 GiB", "1Gi", -1, "1X", "G", "1 G B", ""]
+    if key.name == "checkpoint_wait":  # nor that a duration is at least a minute
+        values = [[[0]], 60, "90", "2h", "0:10:00", -1, "soon", ""]
     if key.name == "parallel":
         values += ["25%", "100%", "0%", "101%"]
     if choices := key.look_up(CHOICES):

@@ -25,6 +25,7 @@ ADDITIONS: frozenset[str] = frozenset(
         "Command.checkpoint",
         "ExpectedPart",
         "HeldPart",
+        "StreamRecord.was_warned",
         "TaskSpec.checkpoint",
         "TaskSpec.checkpoint_wait",
         "TransferJob.takes_user_of_role",

@@ -319,7 +319,7 @@ class ExecSessions:
         )
 
     def warn(self, ctx: Context, run: TaskRun) -> None:
-        """Send a task the signal that announces its time limit."""
+        """Send a task the signal that announces its stop."""
 
         def then(ctx: Context, result: ExecResult) -> None:
             if result.error:

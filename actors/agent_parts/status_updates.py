@@ -21,7 +21,7 @@ from ...protocol.messages.hosts import HANDLES_DRAINS
 from ...protocol.messages.records import CheckState
 from ...protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, ExecutorLost, Update
 from ...protocol.messages.values import InstanceEnd, Status, TaskReport
-from ...protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN
+from ...protocol.ownership import DRAIN, EVICTORS, SHUTDOWN
 from ...protocol.senders import Sender
 from ...protocol.task_state import Notice, Reason, Source, TaskState
 from ...protocol.validation.task_queue import indexes_error
@@ -214,10 +214,6 @@ class StatusUpdates:
         if has_failed and run.killed_by == SHUTDOWN:
             # An unknown exit status would count as the loss of a host.
             return replace(status, state=TaskState.KILLED, reason=Reason.NONE)
-        # A task that exits on a drain's warning has done what it was asked, so that must not count as its failure.
-        if has_failed and ctx.now_us < run.evicted_until_us:
-            run.killed_by = DRAIN
-            status = replace(status, state=TaskState.KILLED)
 
         lifetime = self._workload.lifetime
         is_drained = status.state is TaskState.KILLED and run.killed_by == DRAIN
@@ -560,4 +556,4 @@ def _exceeded_grace_ms(run: TaskRun, outcome: TaskOutcome, now_us: int) -> int:
 
 def _is_evicted_rank(run: TaskRun) -> bool:
     command = run.task.command
-    return run.killed_by in (PREEMPTION, DRAIN) and command is not None and GANG_RANK in command.env
+    return run.killed_by in EVICTORS and command is not None and GANG_RANK in command.env

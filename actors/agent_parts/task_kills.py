@@ -2,6 +2,10 @@
 
 The tasks of a group share their fate, as in Mesos' default executor; sidecars are as in Kubernetes.
 
+An eviction is a stop that the cluster needs: for a preemption, a drain, a reboot or a volume's move. `TaskKills.evict`
+begins each of them. A task that has asked for a warning gets that signal first, and time to act on it. Then come the
+stop signal, the grace period and SIGKILL. From the warning on the task is KILLING, so no exit counts as its success.
+
 A shutdown delay is the pause between a task's KILLING update and its first signal (Nomad: shutdown_delay). The update
 removes the task from its service's endpoints, and proxies stop using the task during the pause. The deadline is not
 persisted: a restarted agent finds the task KILLING and waits again, because the update may not have left yet.
@@ -11,7 +15,7 @@ Source: Mesos src/slave/slave.cpp `killTask`, `shutdownExecutor`, `shutdownFrame
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from msgspec.structs import replace
 
@@ -19,6 +23,8 @@ from ...protocol.durations import exact_text
 from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId
 from ...protocol.messages.agents import KillTaken, KillTask, ShutdownExecutor, ShutdownFramework
 from ...protocol.messages.containers import KillContainer
+from ...protocol.messages.scheduler import WARN_FIRST
+from ...protocol.ownership import EVICTORS
 from ...protocol.senders import Sender
 from ...protocol.task_state import Notice, Reason, TaskState
 from ..actor import Context, handles
@@ -31,6 +37,8 @@ from .workload import TaskRun, Workload
 
 DELAY_TIMER = "shutdown-delay:"
 """Timer prefix, followed by the container id."""
+WARNING_MS = 30_000
+"""The most time from an eviction's warning to its stop signal, unless the operator has allowed more."""
 
 
 def members_to_kill(members: Collection[TaskRun], has_failed: bool) -> list[TaskRun]:
@@ -81,12 +89,20 @@ def idle_notice(run: TaskRun) -> str:
 class TaskKills:
     """Starts the kills. `Tasks` and `Executors` report the ends that follow."""
 
-    def __init__(self, reports: StatusUpdates, executors: Executors, workload: Workload, queues: TaskQueues) -> None:
+    def __init__(
+        self,
+        reports: StatusUpdates,
+        executors: Executors,
+        workload: Workload,
+        queues: TaskQueues,
+        warn: Callable[[Context, TaskRun], None],
+    ) -> None:
+        self._warn = warn
         self._reports = reports
         self._executors = executors
         self._workload = workload
         self._queues = queues
-        #: Container whose shutdown delay runs -> the shortest grace period requested so far.
+        #: Container whose stop signal is postponed -> the shortest grace period requested so far.
         self._grace_ms: dict[ContainerId, int] = {}
 
     @handles(KillTask, sender=Sender.LEADER)
@@ -116,29 +132,79 @@ class TaskKills:
             if message.is_duplicate:
                 self._executors.await_end_of_duplicate(ctx, run.executor, run)
             self._executors.kill(ctx, run.executor, run, grace_ms)
-        else:
+        elif run.task.warning is None:
             self.kill(ctx, run, grace_ms)
+        else:
+            self._kill_with_warning(ctx, run, message, grace_ms)
+
+    def _kill_with_warning(self, ctx: Context, run: TaskRun, message: KillTask, grace_ms: int) -> None:
+        """Kill a task that has asked to be warned of the cluster's stops."""
+        is_eviction = message.killed_by in EVICTORS
+        if message.grace_ms == WARN_FIRST:  # the evicted rank may have all the time that it has asked for
+            self.evict(ctx, run, warning_ms=None)
+        elif is_eviction and message.grace_ms >= 0:
+            self.evict(ctx, run, within_ms=message.grace_ms)
+        elif is_eviction and message.within_ms:
+            self.evict(ctx, run, warning_ms=None, within_ms=message.within_ms)
+        elif is_eviction:
+            self.evict(ctx, run)
+        else:
+            # The job's own scheduler lets a warned task go on saving, but a person does not wait for that.
+            if message.killed_by or message.grace_ms >= 0:
+                run.stop_signal_us = 0
+            self.kill(ctx, run, grace_ms)
+
+    def evict(
+        self, ctx: Context, run: TaskRun, warning_ms: int | None = WARNING_MS, within_ms: int | None = None
+    ) -> None:
+        """Stop a command task for the cluster's sake. A repeat can only hasten the stop.
+
+        `warning_ms` limits the time for acting on the task's warning, and `within_ms` limits that time and the grace
+        period together. If the two do not fit, each gets at least half. For example, with a warning of 5 min, a grace
+        of 10 s and 30 s in all, the stop signal comes after 20 s; with a grace of 30 s, after 15 s.
+        """
+        grace_ms = max(0, run.task.kill_grace_ms)
+        warning = run.task.warning
+        is_undisturbed = run.stream.running_since_us and run.kill_grace_ms is None and not run.overdue
+
+        left_ms = max(0, run.stop_signal_us - ctx.now_us) // 1_000
+        if warning is not None and is_undisturbed:
+            left_ms = warning.before_ms
+        if warning_ms is not None:
+            left_ms = min(left_ms, warning_ms)
+        if within_ms is not None:
+            left_ms = min(left_ms, max(within_ms - grace_ms, within_ms // 2))
+            grace_ms = min(grace_ms, within_ms - left_ms)
+
+        run.stop_signal_us = ctx.now_us + left_ms * 1_000 if left_ms else 0
+        self.kill(ctx, run, grace_ms)
+        if is_undisturbed and left_ms:
+            self._warn(ctx, run)
 
     def kill(self, ctx: Context, run: TaskRun, grace_ms: int) -> None:
         """Kill a command task. KILLING is reported once, and only after RUNNING was reported."""
         self._reports.send_start(ctx, run)
+        is_postponed = run.owes_delay or run.stop_signal_us
         earlier_ms = run.stream.kill_grace_ms
         run.kill_requested_us = run.kill_requested_us or ctx.now_us
         run.kill_grace_ms = grace_ms
         run.stream.kill_grace_ms = grace_ms if earlier_ms is None else min(grace_ms, earlier_ms)
         if run.stream.state is TaskState.RUNNING:
             self._reports.send_state(ctx, run, TaskState.KILLING)
-        elif run.owes_delay and run.stream.state is TaskState.KILLING and run.stream.kill_grace_ms != earlier_ms:
+        elif is_postponed and run.stream.state is TaskState.KILLING and run.stream.kill_grace_ms != earlier_ms:
             # During the delay, the launcher does not know the grace period yet.
             ctx.persist(run.stream.record_key, self._reports.streams.save(run.stream))
         if not self._postpone(ctx, run, grace_ms):
             ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
 
     def _postpone(self, ctx: Context, run: TaskRun, grace_ms: int) -> bool:
-        """Schedule the kill for the end of the task's delay. Returns False if the caller must signal the task now."""
-        if not run.owes_delay or not run.stream.running_since_us:
+        """Schedule the kill for the end of the task's warning or delay. Returns False if the caller must signal the
+        task now."""
+        if not (run.owes_delay or run.stop_signal_us) or not run.stream.running_since_us:
             return False
-        if run.container_id not in self._grace_ms:
+        if run.stop_signal_us:
+            ctx.set_timer(DELAY_TIMER + run.container_id, max(0, run.stop_signal_us - ctx.now_us))
+        elif run.container_id not in self._grace_ms:
             ctx.set_timer(DELAY_TIMER + run.container_id, run.task.shutdown_delay_ms * 1_000)
         self._grace_ms[run.container_id] = min(grace_ms, self._grace_ms.get(run.container_id, grace_ms))
         return True
@@ -150,6 +216,7 @@ class TaskKills:
         run = self._workload.containers.get(ContainerId(name))
         if isinstance(run, TaskRun):
             run.owes_delay = False
+            run.stop_signal_us = 0
             ctx.send(CONTAINERIZER, KillContainer(run.container_id, grace_ms))
 
     def kill_group(

@@ -29,8 +29,10 @@ from ...protocol.messages.records import CheckState
 from ...protocol.messages.scheduler import SetTimeLimits
 from ...protocol.messages.values import NO_LIMITS, Command, Task
 from ...protocol.ownership import DRAIN, TRUSTED
+from ...protocol.releases import THIS
 from ...protocol.resources.ranges import contains
 from ...protocol.senders import Sender
+from ...protocol.signals import SIGNALS
 from ...protocol.task_state import Notice, Reason, TaskState
 from ...protocol.validation.mounts import describe_unmounted
 from ..actor import Context, handles
@@ -60,7 +62,7 @@ from .launches import (
 from .registration import Registration
 from .shares import choose_gpus, with_share
 from .status_updates import CHECKS, COMPLETION_TIMER, StatusUpdates
-from .task_kills import TaskKills, idle_outcome, sidecar_failure
+from .task_kills import WARNING_MS, TaskKills, idle_outcome, sidecar_failure
 from .task_queues import NOT_STARTED, TaskQueues
 from .workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
 
@@ -81,9 +83,6 @@ TERMINATED_US = 1_000_000
 
 MAX_TASK_BYTES = 512 << 20
 """Limit on `Workload.task_bytes`. A task is kept until its end is acknowledged, which a framework may never do."""
-
-EVICTION_US = 60_000_000
-"""A warned task that still runs this long after a drain's deadline has been spared."""
 
 
 class Tasks:
@@ -117,7 +116,7 @@ class Tasks:
         self._executors = executors
         self._workload = workload
         self._terminated: dict[ContainerId, ContainerExited] = {}
-        self.kills = TaskKills(reports, executors, workload, queues)
+        self.kills = TaskKills(reports, executors, workload, queues, sessions.warn)
 
     def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
         self._max_tasks = settings.max_tasks
@@ -463,13 +462,14 @@ class Tasks:
 
     @handles(Vacate, sender=Sender.LEADER)
     def on_vacate(self, ctx: Context, _sender: Address, message: Vacate) -> None:
-        """Warn tasks of a drain's deadline as of their time limits."""
+        """Begin to stop the tasks whose warning is due before the drain's deadline."""
         for run in self._workload.runs():
             warning = run.task.warning
             is_due = warning is not None and message.left_ms <= warning.before_ms
-            if is_due and run.stream.state is TaskState.RUNNING and ctx.now_us >= run.evicted_until_us:
-                run.evicted_until_us = ctx.now_us + message.left_ms * 1_000 + EVICTION_US
-                self._sessions.warn(ctx, run)
+            is_undisturbed = run.stream.state is TaskState.RUNNING and not run.overdue
+            if is_due and is_undisturbed and message.left_ms:  # at the deadline, the leader's kill has the bounds
+                run.killed_by = DRAIN
+                self.kills.evict(ctx, run, warning_ms=max(message.left_ms, WARNING_MS))
         self._composition.emit("vacating", ctx, message)
 
     @timer(COMPLETION_TIMER)
@@ -479,8 +479,7 @@ class Tasks:
         if run is None or run.stream.terminal:
             return
         if run.task.warning is not None and not run.is_warned:
-            run.is_warned = True
-            self._sessions.warn(ctx, run)
+            self._warn_of_limit(ctx, run)
             self.start_time_limit(ctx, run)
             return
 
@@ -491,6 +490,15 @@ class Tasks:
             run.kill_grace_ms = max(0, run.task.kill_grace_ms)
             if run.executor.address:
                 run.executor.send(ctx, KillExecutorTask(run.task.task_id, run.kill_grace_ms))
+
+    def _warn_of_limit(self, ctx: Context, run: TaskRun) -> None:
+        run.is_warned = True
+        if run.kill_grace_ms is not None:  # it is being stopped already
+            return
+        if self._registration.cluster_release >= THIS:  # a restarted agent must know what an exit means
+            run.stream.was_warned = True
+            ctx.persist(run.stream.record_key, self._reports.streams.save(run.stream))
+        self._sessions.warn(ctx, run)
 
     # -- the end ----------------------------------------------------------------------------------------------------
 
@@ -556,6 +564,13 @@ class Tasks:
                 message = replace(message, killed=True)
                 killed = True
                 entry.killed_by = DRAIN
+            # The containerizer knows nothing of warnings, and trainers exit with 0 when they have saved their state.
+            if entry.task.warning is not None and stream.state is TaskState.KILLING:
+                message = replace(message, killed=True)
+                killed = True
+            elif not (killed or message.limitation) and _is_ended_by_warning(entry, message):
+                message = replace(message, killed=True)
+                overdue = True
             outcome = exit_outcome(message, killed, started, overdue)
             if started and outcome.state is not TaskState.FINISHED:
                 sync_output(ctx, entry, message)
@@ -607,6 +622,16 @@ class Tasks:
             is_known = self._workload.run(framework_id, task_id) or (framework_id, task_id) in self._queues.waiting
             if not is_known and id_error(task_id) is None:
                 self._reports.drop(ctx, (framework_id, task_id), Reason.RECONCILIATION, text)
+
+
+def _is_ended_by_warning(run: TaskRun, exited: ContainerExited) -> bool:
+    """Whether the warning of the time limit has told the program to stop, or has killed the program."""
+    warning = run.task.warning
+    if warning is None or run.task.command is None or not (run.is_warned or run.stream.was_warned):
+        return False
+    stop_signals = (SIGTERM, SIGNALS.get(run.task.command.stop_signal or ""))
+    has_killed = exited.signal == warning.signal or exited.exit_status == 128 + warning.signal  # as a shell says
+    return warning.signal in stop_signals or has_killed
 
 
 def _is_past_limit(run: TaskRun, now_us: int) -> bool:

@@ -105,6 +105,7 @@ class Stream(msgspec.Struct, eq=False):
     sidecar_failure: str = ""
     gpu_time_ms: int | None = None
     is_idle: bool = False
+    was_warned: bool = False
     clock_origin_us: int = 0
     """As in StreamRecord."""
 
@@ -189,6 +190,7 @@ class UpdateStreams:
         stream.sidecar_failure = record.sidecar_failure
         stream.gpu_time_ms = record.gpu_time_ms
         stream.is_idle = record.is_idle
+        stream.was_warned = record.was_warned
         stream.clock_origin_us = record.clock_origin_us
         return stream
 
@@ -274,6 +276,7 @@ class UpdateStreams:
             0 if stream.terminal else stream.clock_origin_us,
             stream.gpu_time_ms,
             stream.is_idle,
+            stream.was_warned,
         )
 
     def acknowledge(self, stream: Stream, update_id: UpdateId, now_us: int) -> list[Update] | None:

@@ -266,8 +266,9 @@ class TaskRun(msgspec.Struct, eq=False):
     overdue: bool = False
     """Its `max_completion_ms` has passed."""
     is_warned: bool = False
-    evicted_until_us: int = 0
-    """A drain has warned it, so until this time a failure is its way to leave the host."""
+    """It has got the warning of its present time limit."""
+    stop_signal_us: int = 0
+    """When the time ends that it has for acting on the warning of an eviction."""
     owes_delay: bool = False
     """Its shutdown delay must pass before the first signal."""
     gpus: tuple[str, ...] = ()

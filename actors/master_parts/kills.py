@@ -16,8 +16,9 @@ from ...protocol.durations import MAX_DURATION_MS
 from ...protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, TaskId, id_number
 from ...protocol.messages.agents import KillTaken, KillTask
 from ...protocol.messages.clients import KillByOperator
-from ...protocol.messages.scheduler import Kill, OperationResult, Refused, SetTimeLimits, Update
+from ...protocol.messages.scheduler import WARN_FIRST, Kill, OperationResult, Refused, SetTimeLimits, Update
 from ...protocol.messages.values import FrameworkInfo
+from ...protocol.ownership import PREEMPTION
 from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, TaskState
 from ..actor import Context, handles
@@ -130,9 +131,7 @@ class Kills(TermPart):
             agent.kills[task.framework_id, task.task_id] = grace_ms
             agent.revision += 1
             if agent.connected:
-                ctx.send(
-                    agent.address, KillTask(self.term.number, task.framework_id, task.task_id, grace_ms, task.killed_by)
-                )
+                ctx.send(agent.address, kill_message(self, task.framework_id, task.task_id, grace_ms))
 
     @handles(SetTimeLimits, sender=Sender.FRAMEWORK)
     def on_set_time_limits(self, ctx: Context, framework: FrameworkEntry, message: SetTimeLimits) -> None:
@@ -274,5 +273,14 @@ class Kills(TermPart):
         return self.cluster.frameworks[task.framework_id].info
 
 
+def kill_message(part: TermPart, framework_id: FrameworkId, task_id: TaskId, grace_ms: int) -> KillTask:
+    """Return the message that kills a task, or repeats its kill. The leader need not know the task."""
+    framework = part.cluster.frameworks.get(framework_id)
+    task = framework.tasks.get(task_id) if framework is not None else None
+    killed_by = task.killed_by if task is not None else Principal("")
+    within_ms = part.settings.preemption_max_grace_ms if killed_by == PREEMPTION else 0
+    return KillTask(part.term.number, framework_id, task_id, grace_ms, killed_by, within_ms=within_ms)
+
+
 def _bounded(grace_ms: int) -> int:
-    return max(-1, min(grace_ms, MAX_DURATION_MS))
+    return grace_ms if grace_ms == WARN_FIRST else max(-1, min(grace_ms, MAX_DURATION_MS))

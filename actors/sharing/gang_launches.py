@@ -38,10 +38,10 @@ def with_ranks(accepts: Sequence[Accept], hosts: Sequence[str]) -> list[Accept] 
     shared_bytes = sum(map(len, shared.values()))
     ranked = []
     first = 0
-    for accept, local in zip(accepts, members, strict=True):
+    for node_rank, (accept, local) in enumerate(zip(accepts, members, strict=True)):
         if shared_bytes * sum(len(launch.tasks) for launch in accept.operations) > MAX_ADDED_BYTES:
             return None
-        ranked.append(_ranked(accept, first, shared | {environment.GANG_LOCAL_SIZE: str(len(local))}))
+        ranked.append(_ranked(accept, node_rank, first, shared | {environment.GANG_LOCAL_SIZE: str(len(local))}))
         first += len(local)
     return ranked
 
@@ -51,7 +51,7 @@ def _members(launch: Launch) -> Sequence[Task]:
     return launch.tasks[:1] if launch.tasks and launch.tasks[0].group else launch.tasks
 
 
-def _ranked(accept: Accept, first_rank: int, shared: dict[str, str]) -> Accept:
+def _ranked(accept: Accept, node_rank: int, first_rank: int, shared: dict[str, str]) -> Accept:
     launches = []
     before = 0
     for launch in accept.operations:
@@ -60,7 +60,7 @@ def _ranked(accept: Accept, first_rank: int, shared: dict[str, str]) -> Accept:
         for at, task in enumerate(launch.tasks):
             local = before + min(at, count - 1)
             own = {environment.GANG_RANK: str(first_rank + local), environment.GANG_LOCAL_RANK: str(local)}
-            standard = _standard_names(shared | own, has_gpus=task.resources.scalar("gpus") > 0)
+            standard = _standard_names(shared | own, node_rank, has_gpus=task.resources.scalar("gpus") > 0)
             command = task.command and replace(task.command, env=standard | task.command.env | shared | own)
             tasks.append(replace(task, command=command))
         launches.append(replace(launch, tasks=tuple(tasks)))
@@ -68,11 +68,15 @@ def _ranked(accept: Accept, first_rank: int, shared: dict[str, str]) -> Accept:
     return replace(accept, operations=tuple(launches))
 
 
-def _standard_names(env: dict[str, str], has_gpus: bool) -> dict[str, str]:
-    """The variables of torch.distributed's `env://`. Programs use LOCAL_RANK as the number of their GPU, and a task
-    sees only its own GPUs, so such a rank is told that it is alone on its host."""
+def _standard_names(env: dict[str, str], node_rank: int, has_gpus: bool) -> dict[str, str]:
+    """The variables of torch.distributed's `env://`, and Lightning's NODE_RANK.
+
+    Programs use LOCAL_RANK as the number of their GPU, and a task sees only its own GPUs, so such a rank is told that
+    it is alone on its host.
+    """
     port = env.get(environment.GANG_PORTS, "").partition(",")[0]
     return {
+        "NODE_RANK": env[environment.GANG_RANK] if has_gpus else str(node_rank),
         "RANK": env[environment.GANG_RANK],
         "WORLD_SIZE": env[environment.GANG_SIZE],
         "LOCAL_RANK": "0" if has_gpus else env[environment.GANG_LOCAL_RANK],

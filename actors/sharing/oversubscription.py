@@ -106,7 +106,7 @@ class Oversubscription:
                 self._workload.counters.executors_preempted += 1
                 run.killed_by = PREEMPTION
                 run.owes_delay = False
-                self._kills.kill(ctx, run, min(max(0, run.task.kill_grace_ms), MAX_GRACE_MS))
+                self._kills.evict(ctx, run, within_ms=MAX_GRACE_MS)
 
     def _report(self, ctx: Context) -> None:
         entries = []

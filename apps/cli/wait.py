@@ -14,8 +14,9 @@ import msgspec
 from typer import Argument, Option
 
 from ...features.job_client.shell.waiting import FirstLook, JobEnd, first_look, wait_for_jobs
+from ...features.jobs.shell.lookup import read_interruptions
 from ...features.jobs.shell.names import find_job
-from ...features.jobs.summary import state_of
+from ...features.jobs.summary import kind_of, state_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import MesosActorError
 from ...protocol.task_state import CANCELLED
@@ -115,10 +116,22 @@ def _report_of_failure(cluster: Connection, job: JobRow) -> JobReport | None:
         return None
 
 
+def _read_interruptions(cluster: Connection, job: JobRow) -> str:
+    """Return the line about the interrupted tasks of a job and its reruns; empty if there were none."""
+    if kind_of(job) != "batch":
+        return ""
+    try:
+        return cluster.call(partial(read_interruptions, job=job))
+    except MesosActorError as error:  # the exit status must still be that of the job
+        return f"mesos-actor: whether job {job['number']} was interrupted cannot be read: {error}"
+
+
 def _print_end(cluster: Connection, job: JobRow, word: str) -> None:
     say(printable(f"{word} {_outcome_of(job)}"))
     report = _report_of_failure(cluster, job)
     if report is None:
+        if text := _read_interruptions(cluster, job):
+            note(text)
         return
 
     if progress := report.heading()["progress"]:

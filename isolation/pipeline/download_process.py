@@ -22,9 +22,11 @@ from urllib3.exceptions import HTTPError, IncompleteRead, ProxyError, ReadTimeou
 
 from ..outlet import Connect, Outlet, connecting_from
 from ..urls import UntrustedCertificate, UrlError, UrlOpener, make_tls_context
-from .helper_process import TEMPORARY_STATUSES, FetchError, SourceAway, answer, order_of
+from .helper_process import MAX_FETCHED_BYTES, TEMPORARY_STATUSES, FetchError, SourceAway, answer, order_of
 
 MAX_MEMORY_BYTES = 64 << 20
+_MOST = f"{MAX_FETCHED_BYTES >> 30} GiB"
+_COPY_IT = "copy it to the hosts, as with rsync, or to a shared file system, and let the task read it there"
 _CHUNK_BYTES = _STACK_BYTES = 1 << 20
 
 
@@ -78,8 +80,14 @@ def _save(response: urllib3.BaseHTTPResponse, file: IO[bytes], max_bytes: int) -
         raise kind(f"the server answered {response.status} {http.client.responses.get(response.status, '')}")
 
     while chunk := response.read1(_CHUNK_BYTES):
-        if file.tell() + len(chunk) + (response.length_remaining or 0) > max_bytes:
-            raise FetchError(f"it has more than the {max_bytes} bytes left for the task's files; request more disk")
+        size_bytes = file.tell() + len(chunk) + (response.length_remaining or 0)
+        if size_bytes > MAX_FETCHED_BYTES:
+            raise FetchError(f"it has more than the {_MOST} that a task can fetch, whatever its disk; {_COPY_IT}")
+        if size_bytes > max_bytes:
+            raise FetchError(
+                f"it has more than the {max_bytes} bytes left for the task's files; request more disk, but a task "
+                f"can fetch at most {_MOST} in all"
+            )
         file.write(chunk)
 
 

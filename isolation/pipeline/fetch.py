@@ -30,19 +30,23 @@ from ...protocol.fetching import READ_TIMEOUT_S, Progress
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import Uri
+from ...protocol.resources.text import size_text
 from ...protocol.validation.uris import public_name
 from ..host_paths.files import HostFile
 from ..host_paths.processes import cancelled_by
 from ..host_paths.rights import Hidden, Reader, ReadRules
 from ..images.errors import FULL_ERRNOS
+from ..launcher.output_note import add_warning
 from ..outlet import Outlet
 from ..portable_calls import memfd_create
 from .fetch_context import current_context
 from .fetch_target import ArchiveOrder, FetchTarget, is_archive, is_zip, relative_parts, unpack_in_helper
-from .helper_process import FetchError, SourceAway, run_in_helper
+from .helper_process import MAX_FETCHED_BYTES, FetchError, SourceAway, run_in_helper
 
 MAX_ENTRIES = 128
 """Limit on cached files; each holds a descriptor."""
+LARGE_BYTES = 256 << 20
+"""From this size on, a task is told if the next task on its host would download a file again."""
 DISK_SHARE = 20
 """The cache takes at most one part in this many of its file system."""
 VARIABLES = ("http_proxy", "https_proxy", "no_proxy", "ssl_cert_file", "ssl_cert_dir")
@@ -102,17 +106,34 @@ class Downloads:
             access = {"user": user, "avoids_loopback": avoids_loopback, "outlet": outlet()}
             return self._download(uri, sandbox, max_bytes, cancelled, access)
 
-        if not uri.cache:
-            return download()
-        return self.open_cached(uri, sandbox, cancelled, principal, download)
+        file = self.open_cached(uri, sandbox, cancelled, principal, download) if uri.cache else download()
+        if why := self._why_not_kept(uri, sandbox, os.fstat(file.fileno()).st_size):
+            with contextlib.suppress(OSError):  # a full disk must not fail the task for the sake of this advice
+                add_warning(str(sandbox), f"every task downloads {public_name(uri)} anew, because {why}")
+        return file
+
+    def _why_not_kept(self, uri: Uri, sandbox: Path, size_bytes: int) -> str:
+        """Say why a download is not in the cache; empty if it is, or if it is small and nobody has asked for that."""
+        limit_bytes = self._limit_bytes(sandbox)
+        if size_bytes > limit_bytes and (uri.cache or size_bytes >= LARGE_BYTES):
+            return (
+                f"the host's cache holds only {size_text(limit_bytes)}; copy the file to the hosts, or ask an operator "
+                "to raise fetcher_cache_bytes"
+            )
+        if not uri.cache and size_bytes >= LARGE_BYTES:
+            return "it was not to be cached; to download it once for each host, add #cache to its URL"
+        return ""
+
+    def _limit_bytes(self, sandbox: Path) -> int:
+        disk_bytes = shutil.disk_usage(sandbox.parent).total  # the sandbox itself would report its project quota
+        return min(self.settings.fetcher_cache_bytes, disk_bytes // DISK_SHARE)
 
     def open_cached(
         self, uri: Uri, sandbox: Path, cancelled: threading.Event, principal: str, download: Callable[[], Opened]
     ) -> Opened:
         """Return the content of `uri` from the cache, or else call `download`, which must verify what it returns."""
         key = (principal, uri.path, uri.sha256)  # or one client could make an outdated file another client's input
-        disk_bytes = shutil.disk_usage(sandbox.parent).total  # the sandbox itself would report its project quota
-        limit_bytes = min(self.settings.fetcher_cache_bytes, disk_bytes // DISK_SHARE)
+        limit_bytes = self._limit_bytes(sandbox)
         with self._claim(key, cancelled):
             with self._changed:
                 self.shrink(limit_bytes)  # a reload may have lowered the limit
@@ -197,9 +218,6 @@ def reopened(descriptor: int) -> BufferedReader:
     """Open the file again: read-only, and with a position of its own."""
     return open(f"/proc/self/fd/{descriptor}", "rb")
 
-
-MAX_BYTES = 16 << 30
-"""Maximum total bytes fetched into one sandbox."""
 
 MAX_MEMBERS = 200_000
 """Files, directories and links in one archive."""
@@ -290,7 +308,7 @@ def fetch(
     ids, reader = (None, None) if owner is None else (owner[:2], owner[2])
     user = None if owner is None else (*owner[:2], sorted(owner[2].groups))
     access = user if sources.connects_as_user else None, sources.avoids_loopback, sources.outlet
-    max_bytes = min(MAX_BYTES, disk_bytes or MAX_BYTES)
+    max_bytes = min(MAX_FETCHED_BYTES, disk_bytes or MAX_FETCHED_BYTES)
     with FetchTarget(sandbox, max_bytes, check, ids, ENTRY_BYTES if sources.is_of_a_team else 0) as target:
         target.give_top()
         for uri in uris:
@@ -315,7 +333,7 @@ def fetch(
 def write_carried(uris: Iterable[Uri], sandbox: str, owner: tuple[int, int] | None, disk_bytes: int) -> None:
     """Like `fetch` for files that came with the launch, and need no unpacking. Only the files are
     given to `owner`, a uid and gid."""
-    with FetchTarget(sandbox, disk_bytes or MAX_BYTES, lambda: None, owner) as target:
+    with FetchTarget(sandbox, disk_bytes or MAX_FETCHED_BYTES, lambda: None, owner) as target:
         for uri in uris:
             assert uri.data is not None
             with _naming(uri):

@@ -30,6 +30,8 @@ from ..images.tar import ByteSource
 MAX_SECONDS = 1_800
 """The CPU time limit. Also the wall-clock limit, apart from the time in which a stream is still being piped in."""
 NICENESS = 15
+MAX_FETCHED_BYTES = 16 << 30
+"""The most that is fetched into one sandbox, whatever the task's `disk`."""
 TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 """The HTTP answers that mean SourceAway."""
 _POLL_S = 0.1

@@ -308,6 +308,8 @@ class KillTask(Message, frozen=True):
     is_duplicate: bool = False
     """The task's id is in use on another agent, so the master counts no resources for this task. If its executor does
     not end it soon, the agent kills the executor."""
+    within_ms: int = 0
+    """The operator's bound on the task's warning and grace period together; 0: none."""
 
 
 class AcknowledgeUpdate(Message, frozen=True):

@@ -220,3 +220,5 @@ class StreamRecord(Record, frozen=True):
     """How long its GPUs have computed, added up; None if that was never measured."""
     is_idle: bool = False
     """The task is being killed for its idle limit."""
+    was_warned: bool = False
+    """The task has got the warning of its time limit."""

@@ -211,6 +211,10 @@ def shortage_text(task_id: str, left: int, minimum: int) -> str:
     )
 
 
+WARN_FIRST = -2
+"""As a `grace_ms`: the task's own grace period, after its warning. For the other ranks of a gang that is evicted."""
+
+
 class Kill(Message, frozen=True):
     """Kill this task. A repeat can only shorten the grace period. `grace_ms` < 0: use the task's own."""
 

@@ -185,6 +185,17 @@ class AwaitedJob(TypedDict):
     """Of a job that has failed: its [JobReport](#jobreport)."""
 
 
+class Interruptions(TypedDict):
+    """The tasks of a batch that were stopped for one cause before their work was done, by no fault of their own."""
+
+    cause: str
+    """Such as `a preemption`, `a drain`, `a lost host` or `the time limit`."""
+    tasks: int
+    """How many there are."""
+    ran_ms: int
+    """How long they had run, added up."""
+
+
 class JobAccounting(TypedDict, total=False):
     """What the history adds to a job, if the cluster keeps one."""
 
@@ -200,6 +211,8 @@ class JobAccounting(TypedDict, total=False):
     """Its tasks that have finished."""
     failed: int
     """Its attempts that have failed. Requeues do not count."""
+    interruptions: list[Interruptions]
+    """Of a batch: its interrupted tasks, by cause, the most frequent first."""
     mean_elapsed_s: float | None
     """The mean duration of its tasks."""
     cpu_hours: float

@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ...actors.agent import Agent
+from ...actors.agent_parts.workload import TaskRun
 from ...actors.executor import Executor, ExecutorActor
 from ...actors.settings import AgentSettings
 from ...features.history.accountant import Accountant
@@ -20,6 +21,7 @@ from ...isolation.disk.fullness import Space
 from ...protocol import environment
 from ...protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, TaskId
 from ...protocol.messages.containers import LaunchContainer, StartCheck
+from ...protocol.messages.exec_sessions import SendSignal
 from ...protocol.messages.hosts import StopHost
 from ...protocol.messages.operations import VolumeDirectory
 from ...protocol.messages.records import Location
@@ -158,7 +160,7 @@ class SimAgent:
         self.host.add_port("sync", lambda: FakeSync(self.survivors))
         self.host.add_port("disk", self._disk)
         self.host.when_disk_changed = self.survivors.when_written = lambda: look_at_disk(self.host)
-        self.host.add_port("exec", lambda: FakeExec(self._signal))
+        self.host.add_port("exec", lambda: FakeExec(self._send_signal))
         self.volumes: dict[VolumeDirectory, int] = {}
         """The directories of persistent volumes, with the bytes in each."""
         self.checkpoints = FakeCheckpoints()
@@ -353,10 +355,18 @@ class SimAgent:
             self.end(container.launch.container_id)
         self.survivors.lose_power(self.host.kernel.schedule.now_us)
 
+    def _send_signal(self, request: SendSignal) -> None:
+        container_id = request.launch.container_id
+        run = self.actor.workload.containers.get(container_id)
+        warning = run.task.warning if isinstance(run, TaskRun) else None
+        is_warning = request.to_programs and warning is not None and request.signal == warning.signal
+        if is_warning and self._containerizer is not None:
+            self._containerizer.note_warning(container_id)
+        self._signal(container_id, request.signal)
+
     def _signal(self, container_id: ContainerId, number: int) -> None:
-        """Simulated commands handle no signal, so every signal ends them."""
         if self._containerizer is not None and number:
-            self._containerizer.process_ended(container_id, exit_status=None, signal=number)
+            self._containerizer.signal(container_id, number)
 
     def _stuck(self, stuck: bool, waits_for_disk: bool = False) -> None:
         if self._containerizer is not None:

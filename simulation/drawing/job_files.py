@@ -205,6 +205,9 @@ def _group(dice: Dice, name: str) -> File:
     if dice.has("time limits", 0.55):
         group["time_limit"] = dice.one_of(seconds + 10, seconds + 10, 3 * seconds + 10, max(2, seconds // 2))
         group |= dice.some("time limits", 0.1, warn_before=[1])
+        if seconds % 4 == 1:  # a trainer, which exits with 0 when it is warned
+            group |= {"warn_before": 1, "warn_signal": "TERM"}
+            group["command"].insert(3, "saves")
 
     if dice.has("gangs", 0.2):
         group |= {"gang": True, "instances": dice.one_of(2, 3), "cpus": dice.one_of(1, 1, 2)}

@@ -180,6 +180,7 @@ class TaskSection(TaskNeeds, kw_only=True, dict=True, eq=False):
     max_failures: int | None = None
     time_limit: Quantity = 0
     idle_limit: Quantity = 0
+    kill_grace: Quantity = 30
     warn_before: Quantity = 0
     exclusive: bool = False
     gang: bool = False

@@ -204,6 +204,9 @@ def _cause_in_batch(facts: Facts, job: JobTrace, group: TaskSection, process: Pr
     ran_s = time_s - process.start_s
     if any(0 < limit_s * CLOCK_TOLERANCE <= ran_s or (limit_s and facts.has_wrong_clock()) for limit_s in limits_s):
         return Exemption.TIME_LIMIT
+    warning_s = seconds(group.warn_before)
+    if warning_s and any(limit_s and (limit_s - warning_s) * CLOCK_TOLERANCE <= ran_s for limit_s in limits_s):
+        return Exemption.WARNED
 
     defaults = (order.limit for order in facts.record.time_limits if is_within(job.file.role, order.limit.name))
     idle_limit_s = seconds(group.idle_limit) or min(

@@ -90,6 +90,7 @@ class Exemption(enum.Enum):
     OPERATOR = "work/batches.md", "an operator's `kill`"
     REQUEUED = "work/batches.md", "stop the running ones, to run them again"
     TIME_LIMIT = "reference/job-files.md", "An instance that runs longer fails"
+    WARNED = "work/batches.md", "Five minutes before the limit, the program gets SIGUSR1"
     IDLE_LIMIT = "work/gpus.md", "A task that has been idle for the whole limit is stopped, and has failed."
     BATCH_HAS_FAILED = "work/batches.md", "the sixth failed instance stops the whole batch"
     FIRST_TEN_HAVE_FAILED = "work/batches.md", "If the first ten instances of a group all fail"

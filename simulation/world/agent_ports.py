@@ -79,7 +79,7 @@ class FakeSession(msgspec.Struct):
 class FakeExec(AnsweringPort):
     """`sessions` are those that the agent has not closed. `signal` delivers a signal to a container."""
 
-    def __init__(self, signal: Callable[[ContainerId, int], None]) -> None:
+    def __init__(self, signal: Callable[[SendSignal], None]) -> None:
         self._signal = signal
         self.sessions: dict[str, FakeSession] = {}
 
@@ -90,7 +90,7 @@ class FakeExec(AnsweringPort):
             yield ExecResult(message.operation_id, message.session)
         elif isinstance(message, SendSignal):
             yield ExecResult(message.operation_id, "")
-            self._signal(message.launch.container_id, message.signal)
+            self._signal(message)
         elif isinstance(message, EndAttachment):
             self.sessions[message.session].wait_status = message.wait_status
             yield from _output(self.sessions[message.session])

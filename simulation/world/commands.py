@@ -64,7 +64,9 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
 def run_of(launch: LaunchContainer) -> Run:
     """What a command does by default: `true`, `false`, `sleep SECONDS`, `echo WORDS`, `exit STATUS`, `no-such-program`,
     and `sim-task SECONDS STATUS`, which writes the file `result` and may be followed by `ignores-term`, `idles`,
-    `varies` (by up to half of its time) and `succeeds-from=INDEX`. With any other command, a service's copy runs until
+    `saves` (exits with 0 on SIGTERM), `varies` (by up to half of its time) and `succeeds-from=INDEX`.
+
+    With any other command, a service's copy runs until
     it is killed, and any other task succeeds at once. An executor runs until it is killed.
 
     A shell line may join commands with `;`, `&&`, `||` and new lines. A line with a loop, a condition or a subshell
@@ -137,7 +139,7 @@ def _run_program(launch: LaunchContainer, words: list[str]) -> Run:
             duration_us = int(duration_us * random.Random(launch.container_id).uniform(0.5, 1.5))
         status = 0 if _is_spared(launch, words[-1]) else int(words[2])
         run = Run(duration_us=duration_us, exit_status=status, ignores_term="ignores-term" in words)
-        run = replace(run, result=launch.container_id.encode())
+        run = replace(run, result=launch.container_id.encode(), term_status=0 if "saves" in words else None)
         return replace(run, cpus_milli=0) if "idles" in words else run
     if program == "exit":
         return Run(exit_status=int(words[1]) % 256)

@@ -252,6 +252,21 @@ class FakeContainerizer:
         container = self._survivors.containers.get(container_id)
         return container is not None and not container.ended
 
+    def note_warning(self, container_id: ContainerId) -> None:
+        """Record that the cluster has told a command to stop, before the stop signal."""
+        if container := self._survivors.containers.get(container_id):
+            self._note_signal(container)
+
+    def signal(self, container_id: ContainerId, number: int) -> None:
+        """Deliver a signal. A command handles only SIGTERM, as its `Run` says, so any other signal ends it."""
+        container = self._survivors.containers.get(container_id)
+        if container is None or (number == _SIGTERM and container.run.ignores_term):
+            return
+        if number == _SIGTERM and container.run.term_status is not None:
+            self.process_ended(container_id, container.run.term_status, signal=None)
+        else:
+            self.process_ended(container_id, exit_status=None, signal=number)
+
     def process_ended(self, container_id: ContainerId, exit_status: int | None, signal: int | None) -> None:
         """An executor's process ended by itself: its container ends now."""
         container = self._survivors.containers.get(container_id)

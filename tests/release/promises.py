@@ -96,6 +96,8 @@ function that a test sends to a cluster."""
 RETIRED: list[str] = []
 """What this release still accepts but no longer needs, as `OWNER` or `OWNER MEMBER`. The list is frozen with the
 samples, and the next release may remove what it names."""
+CHANGED_DEFAULTS = {("jobs.TaskSpec", "kill_grace"): ("= 3", "= 30")}
+"""Stored fields whose default this release changes on purpose, from what to what. The compatibility page names each."""
 OPTIONAL = "optional"
 Interface = dict[tuple[str, str], set[str]]
 Member = tuple[str, str, list[str]]
@@ -406,7 +408,11 @@ def interface(members: Iterator[Member]) -> Interface:
 
 def thaw(samples: Path, name: str) -> Interface:
     owners = json.loads((samples / f"{name}.json").read_text())
-    return {(owner, member): set(traits) for owner, members in owners.items() for member, traits in members.items()}
+    frozen = {(owner, member): set(traits) for owner, members in owners.items() for member, traits in members.items()}
+    for key, (former, present) in CHANGED_DEFAULTS.items():
+        if former in frozen.get(key, ()):
+            frozen[key] = frozen[key] - {former} | {present}
+    return frozen
 
 
 def freeze(samples: Path) -> None:

@@ -1,7 +1,7 @@
 """The orderly stop of a lasting host, as by `mesos-actor stop` or before a reboot.
 
 1. The agent persists that its host stops, and tells the leader by a condition, which keeps new tasks away.
-2. Each task gets its own signal and grace period. Services with `every_host` go last, as in a drain.
+2. Each task gets its own warning, stop signal and grace period. Services with `every_host` go last, as in a drain.
 3. Each task ends as KILLED by SHUTDOWN, which costs its job nothing. That end is persisted like any other, so masters
    that are down hear of it when the host is back.
 4. The agent exits when the ends are acknowledged, or cannot be.
@@ -25,7 +25,7 @@ from ...conditions import Conditions
 from ..executors import Executors
 from ..recovery import Recovery
 from ..registration import IDENTITY_KEY, Registration
-from ..task_kills import TaskKills
+from ..task_kills import WARNING_MS, TaskKills
 from ..task_queues import TaskQueues
 from ..workload import HostedFramework, TaskRun, Workload
 
@@ -77,7 +77,8 @@ class Shutdown:
         times_ms = [run.task.shutdown_delay_ms + max(0, run.task.kill_grace_ms) for run in self._workload.runs()]
         for framework in self._workload.frameworks.values():
             times_ms += (executor.info.shutdown_grace_ms for executor in framework.executors.values())
-        return 4 * max([0, *times_ms]) * 1_000
+        has_warnings = any(run.task.warning for run in self._workload.runs())
+        return (4 * max([0, *times_ms]) + (WARNING_MS if has_warnings else 0)) * 1_000
 
     @timer(TIMER)
     def advance(self, ctx: Context, _rest: str = "") -> None:
@@ -104,12 +105,14 @@ class Shutdown:
 
     def _stop_framework(self, ctx: Context, framework: HostedFramework) -> None:
         for run in list(framework.runs.values()):
+            if run.stop_signal_us:  # the warning of a drain may have given it more time than a stop does
+                self._kills.evict(ctx, run)
             if run.stream.terminal or run.killed_by or _is_being_killed(run):
                 continue
             run.killed_by = SHUTDOWN
             # A sidecar serves its main task to the end, and is then killed with its group.
             if run.executor is None and not _serves_another(framework, run):
-                self._kills.kill(ctx, run, max(0, run.task.kill_grace_ms))
+                self._kills.evict(ctx, run)
 
         for executor in list(framework.executors.values()):
             self._executors.shut_down(ctx, executor)

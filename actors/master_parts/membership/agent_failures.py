@@ -11,9 +11,8 @@ from itertools import islice
 from msgspec.structs import replace
 
 from ....protocol import releases
-from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId, node_of
+from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, TaskId, node_of
 from ....protocol.messages.agents import (
-    KillTask,
     Ping,
     Pong,
     ReconcileTasks,
@@ -46,6 +45,7 @@ from ...leader_state.failure_detector import SLICES, OutageDetector
 from ...leader_state.losses import at_stake, volumes_at_stake
 from ...leader_state.registry_client import Operation, RegistryClient, request_of
 from ...leader_state.term_tables import TermPart, TermTables
+from ..kills import kill_message
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
 from ..reconciliation import announcer_of_loss, explicit, known_with_result, patience_ms, status_of
@@ -315,10 +315,7 @@ class AgentFailures(TermPart):
             number = self.cluster.last_number
             ctx.send(entry.address, ReconcileTasks(self.term.number, tuple(tasks), tuple(executors), number))
         for framework_id, task_id, grace_ms in due_kills(entry):
-            framework = self.cluster.frameworks.get(framework_id)
-            task = framework.tasks.get(task_id) if framework is not None else None
-            by = task.killed_by if task is not None else Principal("")
-            ctx.send(entry.address, KillTask(self.term.number, framework_id, task_id, grace_ms, by))
+            ctx.send(entry.address, kill_message(self, framework_id, task_id, grace_ms))
 
     def ping_now(self, ctx: Context, entry: AgentEntry) -> None:
         """Ask a connected agent for a Pong out of turn. A missing answer is not held against the agent."""

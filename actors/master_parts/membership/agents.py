@@ -40,6 +40,7 @@ from ...leader_state.entries import MAX_BREAKS, AgentEntry, ExecutorEntry, Frame
 from ...leader_state.registry_client import Operation, PendingRequest, RegistryClient
 from ...leader_state.term_tables import TermPart, TermTables
 from ...task_history import Change, missed, note
+from ..kills import kill_message
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
 from ..reconciliation import is_result_awaited, status_of
@@ -621,8 +622,7 @@ class Agents(TermPart):
             if framework is None or task_id not in framework.tasks:
                 del entry.kills[framework_id, task_id]  # it was remembered in case the agent had such a task
             else:
-                by = framework.tasks[task_id].killed_by
-                ctx.send(sender, KillTask(self.term.number, framework_id, task_id, grace_ms, by))
+                ctx.send(sender, kill_message(self, framework_id, task_id, grace_ms))
 
     def _note_return(self, ctx: Context, entry: AgentEntry) -> None:
         if entry.returns or (entry.registered and not entry.connected):

@@ -329,7 +329,9 @@ def batch_from_options(
     idle_limit: Annotated[
         str, Option(metavar="TIME", help="End a task after this long without CPU use, GPU use or traffic in a session.")
     ] = "0",
-    warn_before: Annotated[str, Option(metavar="TIME", help="Signal a task this long before its time limit.")] = "0",
+    warn_before: Annotated[
+        str, Option(metavar="TIME", help="Signal a task this long before the cluster stops it.")
+    ] = "0",
     warn_signal: Annotated[str, Option(metavar="SIGNAL", help="The signal of --warn-before.")] = "USR1",
     requeues: Annotated[
         int, number_option("How often a task runs again after its time limit or the exit status 75.", 0)
@@ -343,7 +345,7 @@ def batch_from_options(
     exclusive: Annotated[bool, Option("--exclusive", help="Give each task a whole host.")] = False,
     kill_grace: Annotated[
         str, Option(metavar="TIME", help="The time from SIGTERM to SIGKILL when a task is killed.")
-    ] = "3s",
+    ] = "30s",
     stop_signal: Annotated[
         str, Option(metavar="SIGNAL", help="The signal that stops a task, in place of SIGTERM.")
     ] = "",

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from ....actors.problems.problem import counted, named
+from ....features.jobs.report.interruptions import count_interruptions, interruptions_text
 from ....features.jobs.shell.lookup import attempts_of, id_lists, label, read_history, runs_of
 from ....features.jobs.shell.tasks import JobTarget, chosen_tasks, is_live, locate_tasks, newest_tasks, read_hosts
 from ....features.jobs.summary import CRON_LABEL, count_waiting, has_ended, instance_of, kind_of, outcome_text, state_of
@@ -52,6 +53,10 @@ def _progress(job: ListedJob) -> str:
     return ", ".join(ends)
 
 
+def _restarts(job: ListedJob) -> int | str:
+    return job.get("restarts") or count_interruptions(job.get("interruptions", ())) or ""
+
+
 def _age(job: ListedJob) -> str:
     submitted_us = job.get("submitted_us", 0)
     return age(submitted_us) if submitted_us else ""
@@ -66,7 +71,9 @@ def _took(job: ListedJob) -> str:
 
 
 def _cause(job: ListedJob) -> str:
-    return f"rerun as job {job['rerun_as']}" if "rerun_as" in job else outcome_text(job)
+    if "rerun_as" in job:
+        return f"rerun as job {job['rerun_as']}"
+    return "; ".join(filter(None, (outcome_text(job), interruptions_text(job.get("interruptions", ())))))
 
 
 JOBS: Sequence[Column[ListedJob]] = [
@@ -78,7 +85,7 @@ JOBS: Sequence[Column[ListedJob]] = [
     Column("REASON", lambda job: job["queue"]["reason"] if "queue" in job else "", optional=1),
     Column("STARTS IN", lambda job: starts_in(job.get("queue")), right=True, optional=1),
     Column("PROGRESS", _progress, optional=1),
-    Column("RESTARTS", lambda job: job.get("restarts", ""), right=True, optional=1),
+    Column("RESTARTS", _restarts, right=True, optional=1),
     Column("AGE", _age, right=True, optional=2),
     Column("TOOK", _took, right=True, optional=3),
     Column("ENDS IN", ends_in, right=True, optional=3),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import csv
+import json
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
@@ -36,7 +37,7 @@ def _value(name: str, value: Any) -> Any:
         return value / 1e6
     if name.endswith("_us"):
         return EPOCH + timedelta(microseconds=value) if 0 < value < MAX_TIME_US else None
-    return value
+    return json.dumps(value) if isinstance(value, list) else value
 
 
 def _csv_cell(value: Any) -> Any:

@@ -6,8 +6,12 @@ import sqlite3
 from collections.abc import Mapping
 from typing import Any
 
+from ....actors.task_history import EVICTIONS
 from ....protocol.messages.history import REQUEUED
 from ....protocol.messages.values.commands import OOM_NOTE
+from ....protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN, VOLUME_MOVE
+from ....protocol.task_state import Reason
+from ...jobs.batch.attempts import REQUEUE_STATUS
 from ...jobs.report.sums import LIMIT_CAUSES, MAX_USES
 
 MAX_ENDINGS = 1_000
@@ -68,6 +72,34 @@ SELECT json_group_array(json_array(framework_id, state, reason, text, mem_bytes,
     GROUP BY framework_id, state, reason, text, mem_bytes, time_limit_ms ORDER BY count(*) DESC LIMIT {MAX_ENDINGS}
 )"""
 
+_EVICTORS = {PREEMPTION: "a preemption", DRAIN: "a drain", SHUTDOWN: "a stop of the host", VOLUME_MOVE: "a volume move"}
+_EVICTED = " ".join(f"WHEN instr(message, '{EVICTIONS[name]}') THEN '{text}'" for name, text in _EVICTORS.items())
+# The history does not say who has asked for any other kill, but a later attempt shows that it was no cancellation.
+_INTERRUPTION = f"""CASE
+    WHEN reason = '{REQUEUED}' AND exit_status = {REQUEUE_STATUS} THEN 'an exit with {REQUEUE_STATUS}'
+    WHEN reason = '{REQUEUED}' THEN 'the time limit'
+    WHEN reason = '{Reason.EXIT_STATUS_UNKNOWN}' THEN 'a lost host'
+    WHEN state IN ('FAILED', 'ERROR') THEN NULL
+    {_EVICTED}
+    WHEN launched_us < newest_us THEN CASE state WHEN 'KILLED' THEN 'a requeue or another rank' ELSE 'a lost host' END
+END"""
+
+
+def interruptions_of(tasks: str) -> str:
+    """Return the SQL for the JSON list of `Interruptions` among the rows `tasks`, such as `tasks WHERE role = 'a'`."""
+    # Only the ids of later attempts end in two numbers. That test is far cheaper than INSTANCE.
+    newest = f"""SELECT framework_id AS job, {INSTANCE} AS instance, max(launched_us) AS newest_us
+        FROM (SELECT * FROM {tasks}) WHERE task_id GLOB '*.[0-9]*.[0-9]*' GROUP BY 1, 2"""
+    unfinished = f"""SELECT *, {INSTANCE} AS instance FROM (SELECT * FROM {tasks})
+        WHERE state != 'FINISHED' AND started_us > 0 AND NOT instr(task_id, ':')"""
+    return f"""SELECT json_group_array(json_object('cause', why, 'tasks', tasks, 'ran_ms', ran_ms)) FROM (
+        SELECT {_INTERRUPTION} AS why, count(*) AS tasks, sum(max(0, seen_us - started_us)) / 1000 AS ran_ms
+        FROM ({unfinished}) AS stopped LEFT JOIN ({newest}) AS later
+            ON later.job = stopped.framework_id AND later.instance = stopped.instance
+        GROUP BY 1 HAVING why IS NOT NULL ORDER BY 2 DESC, 1
+    )"""
+
+
 # SQLite has no median.
 _MEDIAN = """(
     SELECT value FROM (SELECT value, row_number() OVER (ORDER BY value) AS place FROM json_each({0}) WHERE value >= 0)
@@ -88,7 +120,8 @@ SELECT json_group_array(json_object(
 
 def sum_tasks(db: sqlite3.Connection, where: str, values: Mapping[str, Any]) -> str:
     """Return the `TaskSums` of the tasks that meet the condition `where`, as JSON. Raises sqlite3.Error."""
-    # One statement sees one state of the table, so the three parts agree.
-    parts = (f"(WITH own AS (SELECT * FROM tasks WHERE {where}) {part})" for part in (_TOTALS, _ENDINGS, _USES))
-    totals, endings, uses = db.execute(f"SELECT {', '.join(parts)}", values).fetchone()
-    return f'{{"totals": {totals}, "endings": {endings}, "uses": {uses}}}'
+    # One statement sees one state of the table, so the parts agree.
+    selects = (_TOTALS, _ENDINGS, _USES, interruptions_of("own"))
+    parts = (f"(WITH own AS (SELECT * FROM tasks WHERE {where}) {select})" for select in selects)
+    totals, endings, uses, interruptions = db.execute(f"SELECT {', '.join(parts)}", values).fetchone()
+    return f'{{"totals": {totals}, "endings": {endings}, "uses": {uses}, "interruptions": {interruptions}}}'

@@ -25,7 +25,7 @@ from ....protocol.messages.history import (
     QueryHistory,
     ReadHistory,
 )
-from .job_sums import INSTANCE, sum_tasks
+from .job_sums import INSTANCE, interruptions_of, sum_tasks
 from .store import ENDS, FRAMEWORKS, TASKS, is_integer
 
 MAX_INTEGER = (1 << 63) - 1
@@ -38,6 +38,8 @@ _LAST_US = f"(CASE WHEN {_IS_LIVE} THEN max(:now_us, seen_us) ELSE seen_us END)"
 _ELAPSED_US = f"max(0, {_LAST_US} - launched_us)"
 _STATE = f"(CASE WHEN ended_us > 0 OR {_IS_LIVE} THEN state ELSE 'LOST' END)"
 _HOUR_MS = 3.6e6
+_JSON_COLUMNS = ("interruptions",)
+"""These hold JSON, which a subquery passes on as mere text."""
 _NEWEST = (
     "SELECT position FROM (SELECT position, max(launched_us) FROM tasks "
     f"WHERE framework_id IN (SELECT value FROM json_each(:match_framework_id)) GROUP BY {INSTANCE})"
@@ -218,13 +220,17 @@ def _tasks(where: str, may_read: str) -> tuple[dict[str, str], str]:
 def _frameworks(where: str) -> tuple[dict[str, str], str]:
     columns = {name: name for name in _SHOWN_JOB_COLUMNS}
     columns |= {name: f"json_extract(sums, '$[{at}]')" for at, name in enumerate(TASK_SUMS)}
-    sums = f"SELECT json_array({', '.join(TASK_SUMS.values())}) FROM tasks WHERE tasks.framework_id = page.framework_id"
+    columns["interruptions"] = "interruptions"
+    own_tasks = "tasks WHERE tasks.framework_id = page.framework_id"
+    sums = f"SELECT json_array({', '.join(TASK_SUMS.values())}) FROM {own_tasks}"
+    interruptions = f"CASE kind WHEN 'batch' THEN ({interruptions_of(own_tasks)}) ELSE '[]' END"
 
     order = f"ORDER BY {FRAMEWORKS.age} DESC, framework_id DESC LIMIT :limit"
     after = f"{FRAMEWORKS.age} <= :time_us AND ({FRAMEWORKS.age}, framework_id) < (:time_us, :key)"  # the first seeks
     page = f"SELECT {', '.join(_SHOWN_JOB_COLUMNS)} FROM frameworks WHERE {where} AND {after} {order}"
     # The OFFSET keeps SQLite from flattening the subquery, which would visit the tasks again for every sum.
-    return columns, f"FROM (SELECT *, ({sums}) AS sums FROM ({page}) AS page LIMIT -1 OFFSET 0) {order}"
+    summed = f"SELECT *, ({sums}) AS sums, {interruptions} AS interruptions FROM ({page}) AS page LIMIT -1 OFFSET 0"
+    return columns, f"FROM ({summed}) {order}"
 
 
 def _sums(table: str, names: tuple[str, ...], where: str) -> tuple[dict[str, str], str]:
@@ -239,21 +245,26 @@ def _sums(table: str, names: tuple[str, ...], where: str) -> tuple[dict[str, str
 def _objects(db: sqlite3.Connection, columns: dict[str, str], rest: str, values: dict[str, Any]) -> tuple[str, ...]:
     """Run `SELECT columns rest` in one step, and return each row as a JSON object."""
     selected = ", ".join(f"{expression} AS c{at}" for at, expression in enumerate(columns.values()))
-    pairs = ", ".join(f"'{name}', c{at}" for at, name in enumerate(columns))
+    fields = (f"json(c{at})" if name in _JSON_COLUMNS else f"c{at}" for at, name in enumerate(columns))
+    pairs = ", ".join(f"'{name}', {field}" for name, field in zip(columns, fields, strict=True))
     sql = f"SELECT group_concat(json_object({pairs}), char(10)) FROM (SELECT {selected} {rest})"
     (text,) = db.execute(sql, values).fetchone()
     return tuple(text.split("\n")) if text else ()
 
 
 def column_types(query: QueryHistory) -> dict[str, type]:
-    """Return the fields of the query's rows, each with its type: str, int or float."""
+    """Return the fields of the query's rows, each with its exported type: str, int or float."""
     sums = USAGE_SUMS if query.table == "usage" else TASK_SUMS
     totals: dict[str, type] = {name: float if name.endswith(("_hours", "_s")) else int for name in sums}
     if groups := _groups(query):
         return dict.fromkeys(groups, str) | totals
     if query.table == "tasks":
         return {**{field.name: int if is_integer(field.type) else str for field in TASKS.fields}, "elapsed_us": int}
-    return {name: int if name.endswith("_us") else str for name in _SHOWN_JOB_COLUMNS} | totals
+    return (
+        {name: int if name.endswith("_us") else str for name in _SHOWN_JOB_COLUMNS}
+        | totals
+        | dict.fromkeys(_JSON_COLUMNS, str)
+    )
 
 
 def _groups(query: QueryHistory) -> tuple[str, ...]:

@@ -92,6 +92,17 @@ class LogReader:
             return started
         return [task for task in started if is_failure(task["state"], task["reason"], task["message"])]
 
+    def _tell_of_earlier_attempts(self, latest: Sequence[TaskRow]) -> None:
+        """The first attempt of a batch's instance has the instance's own name, and later ones have a further number."""
+        target = self._target
+        is_one_task = target.part != instance_of(target.part)
+        later = [task["task_id"] for task in latest if task["task_id"] != instance_of(task["task_id"])]
+        if later and kind_of(target.job) == "batch" and not is_one_task:
+            tell(
+                f"{instance_of(later[0])} has had earlier attempts, whose output is not shown; "
+                f"for their ids, see: mesos-actor tasks --all {target.job['number']}"
+            )
+
     async def read_once(self, tail: int | None) -> None:
         """Read what there is, and pass it on task after task. Raises NotFound if no task has started."""
         tasks = await (tasks_of if self._only_failed else newest_tasks)(self._client, self._target)
@@ -101,6 +112,8 @@ class LogReader:
         if latest and all(task["state"] == TaskState.STAGING and not task["container_id"] for task in latest):
             tell(not_started_text(latest[0]["task_id"]))
 
+        if not self._only_failed:
+            self._tell_of_earlier_attempts(latest)
         tasks = self._wanted(tasks if self._only_failed else latest)
         tasks = list({_sandbox_of(task): task for task in tasks}.values())
         self._has_prefixes = len(tasks) > 1 or (self._only_failed and not self._target.part)
@@ -119,6 +132,8 @@ class LogReader:
         instances = max(len({instance_of(task["task_id"]) for task in tasks}), job.get("progress", {}).get("wanted", 2))
         self._has_prefixes = not target.part and (len(tasks) > 1 if has_ended(job) else instances > 1)
         wanted = tasks if self._only_failed else latest_attempts(tasks)
+        if not self._only_failed:
+            self._tell_of_earlier_attempts(wanted)
         seen = set(map(_key_of, tasks)) - set(map(_key_of, wanted))
         turns = asyncio.Semaphore(MAX_FOLLOWED)
         readers = WeakValueDictionary[tuple[str, str], asyncio.Lock]()

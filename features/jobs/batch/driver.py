@@ -39,8 +39,8 @@ class Driver(Batch):
     """Raises InvalidInput for an invalid service."""
 
     def __init__(self, spec: BatchSpec) -> None:
+        self._services = worker_specs(spec)  # first, because its errors say which service is meant
         super().__init__(spec)
-        self._services = worker_specs(spec)
         self._service_ids: list[FrameworkId] = []
         self._is_submitting = False
         self._refusal = ""

@@ -22,13 +22,13 @@ from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S
 from ....protocol import instructions, releases
 from ....protocol.errors import InvalidInput
-from ....protocol.ids import FrameworkId, Role, TaskId, is_sidecar
+from ....protocol.ids import FrameworkId, OperationId, Role, TaskId, is_sidecar
 from ....protocol.labels import NICE_LABEL
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
 from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from ....protocol.messages.checkpoints import QUERY
 from ....protocol.messages.clients import QueryResult
-from ....protocol.messages.scheduler import Instruction
+from ....protocol.messages.scheduler import WARN_FIRST, Instruction
 from ....protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
 from ....protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
 from ..placement import HostPorts
@@ -298,7 +298,9 @@ class Engine(BuiltInFramework):
         group = state.group_of(task_id)
         if group.spec.gang and task_id not in state.killed:
             ranks = (other for other in state.running if other != task_id and state.group_of(other) is group)
-            state.unwanted += [rank for rank in ranks if rank not in state.killed and not state.is_away(rank)]
+            for rank in [rank for rank in ranks if rank not in state.killed and not state.is_away(rank)]:
+                self._driving().kill(rank, state.agent_of(rank), WARN_FIRST, OperationId(""))
+                state.note_kill(rank)
 
     def _take_back(self, task_id: TaskId) -> None:
         """Go on with an attempt whose host has returned."""

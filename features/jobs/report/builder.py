@@ -21,6 +21,7 @@ from ..batch.attempts import REFUSED, InstanceRecord
 from ..summary import AGAIN_LABEL, COMMIT_LABEL, has_ended, kind_of, outcome_text, state_of
 from .failures import NOT_READ, AlikeTasks, Cause, FailedTask, Sample, TaskKey, cause_of, choose_samples, group_failures
 from .instances import BatchLog, InstanceRange, InstanceState, newest_instances
+from .interruptions import interruptions_note
 from .origin import Origin, Selection
 from .record import FailureGroup, JobReport, NamedInstance
 from .sums import MAX_USES, Ending, TaskSums, is_failure
@@ -134,7 +135,7 @@ class ReportBuilder:
             rerun=rerun,
             totals=sources.sums.totals,
             uses=list(sources.sums.uses[:MAX_USES]),
-            notes=[*self._memory_notes(), *sources.gaps, *self._coverage_notes(), *self._failure_notes(failures)],
+            notes=[*self._harm_notes(), *sources.gaps, *self._coverage_notes(), *self._failure_notes(failures)],
         )
 
     def _decisive_attempt(self) -> JobRow:
@@ -195,7 +196,10 @@ class ReportBuilder:
             indexes=self._origin.indexes(_select(parts)),
         )
 
-    def _memory_notes(self) -> Iterator[str]:
+    def _harm_notes(self) -> Iterator[str]:
+        if kind_of(self._job) == "batch" and (note := interruptions_note(self._sources.sums.interruptions, self._job)):
+            yield note
+
         totals = self._sources.sums.totals
         if totals.lost_processes:
             tasks = "1 task," if totals.lost_processes == 1 else f"{totals.lost_processes:,} tasks, such as"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from ....protocol.messages.history import REQUEUED
+from ....protocol.rows.jobs import Interruptions
 from ....protocol.task_state import Reason, TaskState
 from .record import GroupUse, TaskTotals
 
@@ -37,6 +38,7 @@ class TaskSums(Struct, frozen=True):
     totals: TaskTotals = TaskTotals()
     endings: tuple[Ending, ...] = ()
     uses: tuple[GroupUse, ...] = ()
+    interruptions: tuple[Interruptions, ...] = ()
 
 
 def is_failure(state: str, reason: str, message: str) -> bool:

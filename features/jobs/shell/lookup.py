@@ -15,11 +15,12 @@ from ....protocol.messages.questions import MAX_PAGE, OperationResult, Query
 from ....protocol.ownership import may_act_for
 from ....runtime.client import Client, new_id, read_pages
 from ....runtime.progress import activity, tell_once
+from ..report.interruptions import interruptions_note
 from ..summary import AGAIN_LABEL, CRON_LABEL, kind_of, state_of
 
 if TYPE_CHECKING:
     from ....protocol.messages.jobs import ReadJob
-    from ....protocol.rows.jobs import ForgottenJobs, JobRow, PastJob
+    from ....protocol.rows.jobs import ForgottenJobs, Interruptions, JobRow, PastJob
     from ....protocol.rows.tasks import PastTask
     from ..hosting.submission import Submission
 
@@ -166,6 +167,17 @@ async def attempts_of(client: Client, job: JobRow) -> list[JobRow]:
         if not later:
             return attempts
         attempts.append(min(later, key=lambda other: other["number"]))
+
+
+async def read_interruptions(client: Client, job: JobRow) -> str:
+    """Return the line about the interrupted tasks of a batch and its earlier attempts; empty if the history has none.
+    Raises Unavailable."""
+    attempts = await attempts_of(client, job) if AGAIN_LABEL in job["labels"] else [job]
+    causes: list[Interruptions] = []
+    for ids in id_lists([attempt["framework_id"] for attempt in attempts]):
+        for row in await read_history(client, "frameworks", {"framework_id": ids}):
+            causes += row.get("interruptions", ())
+    return interruptions_note(causes, job)
 
 
 def _of_last_owner(chain: list[JobRow]) -> list[JobRow]:

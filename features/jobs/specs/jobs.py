@@ -24,6 +24,7 @@ from ....protocol.messages.clients import Needs, TimeRequest
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
 from ....protocol.resources.text import shown
+from ....protocol.signals import SIGNALS
 from ....protocol.validation.rules import checkpoint_error, command_error
 from ....protocol.validation.uris import uri_error
 from ....protocol.validation.workdirs import workdir_labels
@@ -50,7 +51,7 @@ from .notify import check_notify, notify_labels
 from .placeholders import ITEM, PLACEHOLDER, VARIABLES, check_supported, fill, fill_uri, shell_line, values_of
 from .sidecars import GroupShape
 from .task_shape import CarriedFile
-from .templates import RESTART, SIGNALS
+from .templates import RESTART
 
 START_TIMEOUT = "5m"
 CHECKPOINT_WAIT = "24h"
@@ -97,8 +98,11 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     idle_limit: Duration = 0
     """An instance that has been [idle](../work/gpus.md#ending-idle-tasks) for this long fails; 0: no limit, or the
     default of its role."""
+    kill_grace: Duration = 30
+    """The time from the stop signal to SIGKILL, which goes to all processes."""
     warn_before: Duration = 0
-    """This long before its time limit the program gets `warn_signal`, so that it can save its work; 0: never."""
+    """This long before its time limit the program gets `warn_signal`, so that it can save its work; 0: never. The
+    program then gets that signal before a preemption, a drain or a reboot too, with as much time as these allow."""
     warn_signal: str = "USR1"
     """The signal of `warn_before`."""
     requeues: int = 0

@@ -8,12 +8,12 @@ from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_NAME_CHARS, MAX_TEXT_CHARS
 from ....protocol.messages.values import Template
 from ....protocol.resources.text import shown
+from ....protocol.signals import SIGNALS
 from ....protocol.validation.templates import templates_error
 from .fields import check_text
 
 RESTART = "restart"
 NOTHING = "nothing"
-SIGNALS = {"HUP": 1, "INT": 2, "QUIT": 3, "USR1": 10, "USR2": 12, "TERM": 15, "WINCH": 28}
 READ_BY_COMMANDS = "only mesos-actor's commands read files; give the file's content"
 
 

@@ -130,12 +130,15 @@ class ExecutorInfo(Value, frozen=True):
 
 
 class LimitWarning(Value, frozen=True):
-    """A signal for a command task before its time limit. An agent that restarts meanwhile sends it again."""
+    """A signal that tells a command task of a stop by the cluster: its time limit, a preemption, a drain or a reboot.
+
+    An agent that restarts between the signal and the time limit sends the signal again.
+    """
 
     signal: int
     """The signal's number."""
     before_ms: int
-    """How long before the limit it is sent."""
+    """How long before the stop signal it is sent, unless the operator's bounds leave less time."""
 
 
 class Task(Value, frozen=True):

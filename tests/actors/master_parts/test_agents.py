@@ -37,6 +37,7 @@ from mesos_actor.protocol.messages.scheduler import (
 )
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo
 from mesos_actor.protocol.ownership import GONE_TEXT
+from mesos_actor.protocol.releases import THIS
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import Reason, TaskState
 from tests.actors.master_world import FOUR, ONE, World, report, task
@@ -239,7 +240,7 @@ def test_agents_are_pinged_and_stay_as_long_as_they_answer() -> None:
 
     for _ in range(10):
         world.advance(1_000)
-        assert [Ping(world.master.term)] == world.take(A, Ping)
+        assert [Ping(world.master.term, cluster_release=str(THIS))] == world.take(A, Ping)
         world.deliver(A, Pong(agent_id))
 
     assert kept(world, agent_id).state == "admitted"

@@ -278,7 +278,7 @@ def test_close(kill: bool, states: list[CommandState]) -> None:
 
 def test_close_does_not_wait_for_a_master_that_is_away() -> None:
     bench = Bench(1)
-    run = bench.running("sleep", "999", streams_output=True)
+    run = bench.running("sleep", "999", streams_output=True, kill_grace=3)
     bench.sim.masters[0].crash()
     bench.post(Close(kill=True))
     bench.sim.until(lambda: bench.host.ended, 30)
@@ -329,7 +329,7 @@ def a_stop_forgets_the_jobs(patch: pytest.MonkeyPatch) -> None:
 
 def close_without_a_master() -> None:
     bench = Bench(1)
-    bench.running("sleep", "999")
+    bench.running("sleep", "999", kill_grace=3)
     bench.sim.masters[0].crash()
     bench.post(Close(kill=True))
     bench.sim.until(lambda: bench.host.ended, 30)

@@ -93,7 +93,7 @@ class Sweep(Client):
         return [path.read_text() for path in copies.values()]
 
     def wait(self) -> list[str]:
-        marker = self.top / "here/.marker"
+        marker = self.top / "here/.mesos-actor-0"
         marker.mkdir(parents=True)
         (marker / "batch").write_text("f")
         groups = {"t": ["", "", len(self.tasks)]}

@@ -103,6 +103,40 @@ def test_the_cache_shares_downloads_and_evicts_the_least_recently_used(server: S
 
 
 @pytest.mark.usefixtures("on_a_thread")
+@pytest.mark.parametrize(
+    ("option", "cache_bytes", "large_bytes", "remedy"),
+    [
+        ("#cache", 4, 100, "raise fetcher_cache_bytes"),
+        ("", 4, 5, "raise fetcher_cache_bytes"),
+        ("", 100, 5, "add #cache"),
+        ("#cache", 100, 5, ""),
+        ("", 4, 100, ""),
+    ],
+)
+def test_a_task_is_told_why_the_next_one_downloads_again(
+    server: Server, tmp_path: Path, option: str, cache_bytes: int, large_bytes: int, remedy: str
+) -> None:
+    downloads = Downloads(ContainerSettings(fetcher_cache_bytes=cache_bytes))
+    with patch("mesos_actor.isolation.pipeline.fetch.LARGE_BYTES", large_bytes):
+        downloads.open(parse_uri(f"{server.url}/a{option}"), tmp_path, 100, NEVER).close()
+
+    told = [path.read_text() for path in tmp_path.iterdir()]
+    assert [remedy in text for text in told] == ([True] if remedy else [])
+    downloads.shrink(0)
+
+
+@pytest.mark.usefixtures("on_a_thread")
+@pytest.mark.parametrize(("size_bytes", "remedy"), [(1 << 30, "request more disk"), (20 << 30, "as with rsync")])
+def test_a_download_that_is_too_large_names_what_helps(
+    server: Server, tmp_path: Path, size_bytes: int, remedy: str
+) -> None:
+    server.responses = [b"200 OK\r\nContent-Length: %d\r\n\r\nbegins" % size_bytes]
+
+    with pytest.raises(FetchError, match=remedy):
+        Downloads().open(parse_uri(f"{server.url}/a"), tmp_path, 100, NEVER)
+
+
+@pytest.mark.usefixtures("on_a_thread")
 def test_a_principal_that_fills_the_cache_evicts_its_own_files(server: Server, tmp_path: Path) -> None:
     downloads = Downloads(ContainerSettings(fetcher_cache_bytes=1_000))
     with patch("mesos_actor.isolation.pipeline.fetch.MAX_ENTRIES", 2):

@@ -508,6 +508,14 @@ OF_RESULTS = (
         new='        finish(ctx, "")\n',
     ),
     Bug(
+        "warned-exit-counts-as-success",
+        "recovery",
+        "A training that saves and exits with 0 on a drain's warning is delivered as finished, with half a model.",
+        "actors.agent_parts.tasks",
+        old="if entry.task.warning is not None and stream.state is TaskState.KILLING:",
+        new="if False:",
+    ),
+    Bug(
         "success-of-earlier-boot-believed",
         "recovery",
         "A task that exited just before a power cut is reported as finished afterwards, with empty files.",

@@ -122,6 +122,16 @@ def slow_server_is_restarted() -> SimCluster:
     return sim
 
 
+def host_reboots_under_a_trainer() -> SimCluster:
+    sim = hosts("cpus:1", "cpus:1")
+    trainer = ["sim-task", "100", "0", "saves"]
+    sim.play([batch(0, "train", 100, command=trainer, time_limit=500, warn_before=60, warn_signal="TERM")])
+    sim.run(20)
+    for agent in sim.agents:
+        agent.reboot(down_s=5)
+    return sim
+
+
 def guest_waits_beside_a_sweep() -> SimCluster:
     sim = hosts("cpus:4")
     sweep = batch(0, "sweep", 0, "bo", command=["sim-task", "20", "0", "varies"], instances=1_000)
@@ -144,6 +154,7 @@ SCENES = {
     "volume-copied-while-in-use": slow_database_moves,
     **TEAM_SCENES,
     "handover-counts-as-success": power_goes_during_a_sweep,
+    "warned-exit-counts-as-success": host_reboots_under_a_trainer,
     "success-before-sync": power_goes_after_a_success,
     "success-of-earlier-boot-believed": power_goes_while_the_agent_is_down,
     "sandbox-deleted-early": results_grow_old,

@@ -108,6 +108,7 @@ def test_all_ranks_are_told_the_address_of_rank_0() -> None:
     host = first["MESOS_ACTOR_GANG_HOSTS"].split(",")[0]
     told = {(env["MASTER_ADDR"], env["MASTER_PORT"], env["LOCAL_RANK"]) for env in launches}
     assert told == {(host, first["PORT0"], "0")}
+    assert all(env["NODE_RANK"] == env["RANK"] for env in launches)  # each rank has a host of its own
 
 
 def test_a_gang_that_does_not_start_in_time_is_lost_and_uses_no_requeue() -> None:

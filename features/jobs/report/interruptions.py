@@ -1,0 +1,40 @@
+"""Tells a user how often the cluster has stopped the tasks of a batch, and why."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from ....protocol.durations import brief_text
+
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import Interruptions, JobRow
+
+
+def count_interruptions(causes: Sequence[Interruptions]) -> int:
+    """Return the number of interrupted tasks."""
+    return sum(cause["tasks"] for cause in causes)
+
+
+def interruptions_text(causes: Sequence[Interruptions]) -> str:
+    """Return a text such as `3 tasks were interrupted after 9h in all: 2 by a preemption, 1 by a drain`; empty if no
+    task was."""
+    count = count_interruptions(causes)
+    if not count:
+        return ""
+
+    ran = brief_text(sum(cause["ran_ms"] for cause in causes) / 1_000, 1)
+    if count == 1:
+        return f"1 task was interrupted after {ran}, by {causes[0]['cause']}"
+    counts = Counter[str]()
+    for cause in causes:  # each rerun of a job has a list of its own
+        counts[cause["cause"]] += cause["tasks"]
+    listed = ", ".join(f"{tasks:,} by {name}" for name, tasks in counts.most_common())
+    return f"{count:,} tasks were interrupted after {ran} in all: {listed}"
+
+
+def interruptions_note(causes: Sequence[Interruptions], job: JobRow) -> str:
+    """Return the line for `wait` and for the job's report; empty if no task was interrupted."""
+    text = interruptions_text(causes)
+    return text and f"{text}; see: mesos-actor tasks --all {job['number']}"

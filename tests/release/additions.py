@@ -12,7 +12,7 @@ import msgspec
 from tests.release.promises import Interface, owner_of, reachable
 
 GUARDED: dict[str, str] = {
-    "protocol.Fault kind 'checkpoint'": "only a job with TaskSpec.checkpoint reports it",
+    "protocol.Fault kind 'checkpoint'": "test_a_job_with_a_checkpoint_waits_for_the_end_of_the_upgrade",
 }
 """The lines of `new_values` for this release, each with the test which shows that the previous release never gets that
 value. `ADDITIONS` cannot hold a value back, so a new field is usually simpler."""

@@ -90,6 +90,7 @@ FACTORS: dict[str, dict[str, Value]] = {
         "explicit": Value("--role ads --user nobody", {"role": "ads", "user": "nobody"}),
         "tolerant": Value("--max-failures 2 --no-reuse", {"max_failures": 2, "reuse_container": False}),
         "watched": Value("--health-cmd true --idle-limit 1h", {"health_check": {"shell": "true"}, "idle_limit": "1h"}),
+        "resumable": Value("--checkpoint saved --checkpoint-wait 1h", {"checkpoint": "saved", "checkpoint_wait": "1h"}),
         "abrupt": Value("--stop-signal HUP --kill-grace 1s", {"stop_signal": "HUP", "kill_grace": "1s"}),
         "shell-line": Value("--shell"),
         "one-by-one": Value("--max-running 1", {"max_running": 1}),
@@ -181,6 +182,7 @@ WITHOUT_VALUE = {
     "--pull --pull-secret": "the hosts have no registry of images; the scenario `day` has one",
     "--publish": "the hosts have no bridge",
     "--again --indexes --dry-run": "the repairs and the suggested commands have them",
+    "--from-scratch": "no story loses the host of a checkpoint",
     "--json": "it changes only how `submit` prints the number",
     "--notify": "the hosts have no mail server",
 }

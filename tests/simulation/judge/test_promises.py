@@ -95,6 +95,15 @@ def store_day() -> Record:
     return sim.read_record()
 
 
+@cache
+def training_day() -> Record:
+    """A task reaches its time limit, and goes on from its checkpoint."""
+    sim = hosts("cpus:1")
+    sim.play([batch(0, "train", 100, time_limit=20, requeues=1, checkpoint="out")])
+    sim.run(60)
+    return sim.read_record()
+
+
 def of(record: Record, name: str) -> list[Process]:
     (ids,) = (job.ids for job in record.jobs if job.name == name)
     return [process for process in record.processes if process.job_id in ids]
@@ -270,6 +279,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.PLACEMENT_HOLDS, lambda: changed(good_day(), "web", 1, host=of(good_day(), "web")[0].host)),
     (Promise.PLACEMENT_HOLDS, lambda: changed(full_day(), "second", 0, start_s=of(full_day(), "first")[0].end_s - 10)),
     (Promise.MOVES_KEEP_DATA, moved_without_a_copy),
+    (Promise.CHECKPOINTS_ARE_FOUND, lambda: changed(training_day(), "train", 1, inherited={})),
     (Promise.SICK_HOSTS_REST, lambda: sick_between(full_day(), 20, 200)),
     (Promise.STATUS_TELLS, lambda: sick_between(good_day(), 100, 300)),
     (Promise.RESTORES_REPEAT_NOTHING, lambda: replace(good_day(), restores=[Restore(5, 6, Order(sent_s=NEVER))])),
@@ -279,7 +289,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("day", [good_day, full_day, sweep_day, rented_day, store_day])
+@pytest.mark.parametrize("day", [good_day, full_day, sweep_day, rented_day, store_day, training_day])
 def test_a_true_record_keeps_every_promise(day: Callable[[], Record]) -> None:
     assert day().processes
     assert judge(day()) == []

@@ -1,6 +1,6 @@
-"""Resource operations on the agent: checkpoints them, keeps the volumes' directories, and binds them into containers.
+"""Resource operations on the agent: stores them, keeps the volumes' directories, and binds them into containers.
 
-The checkpoint is written before a directory is created or deleted, and lists that work until the port confirms it. So
+The record is written before a directory is created or deleted, and lists that work until the port confirms it. So
 after any crash the work is repeated, and only a DESTROY ever deletes data.
 Source: Mesos src/slave/slave.cpp `applyOperation`, `syncCheckpointedResources`.
 """
@@ -265,7 +265,7 @@ class AgentResources:
         self._adopt(ctx, self.record)
 
     def load(self, ctx: Context, record: object) -> None:
-        """Continue from the checkpoint, if `record` is one."""
+        """Continue from the recovery state, if `record` is that."""
         if isinstance(record, ResourcesRecord):
             self._interrupted = {move.move_id for move in record.moves}
             self._adopt(ctx, record)
@@ -322,7 +322,7 @@ class AgentResources:
         ctx.send(sender, OperationUpdate(replace(message.status, state="FINISHED")))
 
     def _applied(self, message: ApplyOperations) -> ResourcesRecord:
-        """The checkpoint after the operations. Raises InvalidInput if the master's view differs from ours."""
+        """The record after the operations. Raises InvalidInput if the master's view differs from ours."""
         record = self.record
         total = self.total
         version = message.status.version

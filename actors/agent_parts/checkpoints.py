@@ -7,6 +7,7 @@ it is on disk. Held launches and copies are only in memory: a restarted agent dr
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping
 
 import msgspec
@@ -67,8 +68,8 @@ IDLE_US = 10 * SECOND_US
 """The intervals of reports while something waits for the leader, and otherwise."""
 FULL_DISK_US = 60 * SECOND_US
 """When a disk has stayed full for this long, the checkpoints of ended jobs go early, oldest first."""
-MAX_LINES = 5_000
-"""Each report lists all parts. Beyond this number, the checkpoints of ended jobs go early too."""
+MAX_PARTS = 1_000
+"""Of one user on one agent, since each report lists all parts. Beyond that, those of the user's ended jobs go early."""
 
 
 class _Held(msgspec.Struct):
@@ -119,8 +120,7 @@ class Checkpoints:
     @property
     def has_unfinished(self) -> bool:
         """Whether the host may have the only copy of a checkpoint with which an instance could go on."""
-        parts = (part for record in self._records.values() for part in record.parts)
-        return self.evacuation != "" and not all(part.has_finished for part in parts)
+        return self.evacuation != "" and not all(part.has_finished for part in self._parts())
 
     # -- records
 
@@ -133,6 +133,9 @@ class Checkpoints:
         for key, record in self._records.items():
             for version in (*record.scratch, *(part.version for part in record.parts)):
                 yield directory_of(key, version)
+
+    def _parts(self) -> list[HeldPart]:
+        return [part for record in self._records.values() for part in record.parts]
 
     def _record_of(self, key: str) -> CheckpointRecord:
         return self._records.get(key) or CheckpointRecord(key)
@@ -187,7 +190,13 @@ class Checkpoints:
 
         key = key_of(run.role, checkpoint.line)
         principal = self._workload.frameworks[run.framework_id].info.principal
-        writer = Writer(run.framework_id, run.task.task_id, principal, launch.command.user)
+        writer = Writer(run.framework_id, run.task.task_id, principal, launch.command.user, checkpoint.is_of_gang)
+        needed = (part for part in self._parts() if part.writer.principal == principal and not part.released_us)
+        if key not in self._records and len(list(needed)) >= MAX_PARTS:
+            text = f"The host holds {MAX_PARTS:,} checkpoints of this user's jobs, until those jobs have ended"
+            ctx.send(local(ctx.name), ContainerFailed(run.container_id, "checkpoint", text))
+            return
+
         volume = BoundVolume(directory_of(key), checkpoint.path, read_only=False, shared=False)
         held = _Held(HeldLaunch(key, checkpoint, writer), ctx.now_us)
         held = self._held.setdefault((key, checkpoint.number), held)
@@ -361,7 +370,7 @@ class Checkpoints:
     def _expire(self, ctx: Context, released: set[str]) -> None:
         """Note which parts no job needs, and give up those whose time is over."""
         unneeded = []
-        for part in [part for record in self._records.values() for part in record.parts]:
+        for part in self._parts():
             released_us = (part.released_us or ctx.now_us) if part.key in released else 0
             if released_us != part.released_us:
                 self._put_part(ctx, replace(part, released_us=released_us))
@@ -373,7 +382,10 @@ class Checkpoints:
         full = (condition for condition in self._conditions.all if condition.kind == "disk-full")
         stays_full = any(ctx.now_us >= condition.since_us + FULL_DISK_US for condition in full)
         is_deleting = any(record.scratch for record in self._records.values())
-        if unneeded and ((stays_full and not is_deleting) or len(self._records) >= MAX_LINES):
+        if is_deleting or not stays_full:
+            counts = Counter(part.writer.principal for part in self._parts())
+            unneeded = [part for part in unneeded if counts[part.writer.principal] > MAX_PARTS]
+        if unneeded:
             oldest = min(unneeded, key=lambda part: part.released_us)
             ctx.warn("checkpoint_removed_early", framework=oldest.writer.framework_id, task=oldest.writer.task_id)
             self._add_scratch(ctx, oldest.key, oldest.version)
@@ -404,7 +416,7 @@ class Checkpoints:
 
         self._report_waits(ctx)
         if self._registration.connected:
-            parts = tuple(part for record in self._records.values() for part in record.parts)
+            parts = tuple(self._parts())
             requests = tuple(held.request for held in self._held.values())
             in_use = tuple(sorted(self._keys_in_use()))
             report = CheckpointReport(ctx.now_us, self._round, parts, in_use, requests, (*self._transfers.values(),))

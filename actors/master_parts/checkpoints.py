@@ -387,7 +387,8 @@ class Checkpoints(TermPart):
     def _is_at_stake(self, holding: Holding) -> bool:
         """Whether an attempt could still want the part, and no host that stays has it."""
         part = holding.part
-        if self._is_superseded(part) or (part.has_finished and not self._is_needed(part)):
+        may_run_again = not part.has_finished or (part.writer.is_rank and self._is_needed(part))
+        if self._is_superseded(part) or not may_run_again:
             return False
         twins = (other for other in self._newest(part.key) if other.part.origin == part.origin)
         return all(self.cluster.agents[twin.agent_id].drain is not None for twin in twins)

@@ -1,7 +1,7 @@
 """Resource operations on the master: validates and applies them, and reports their outcomes.
 
 An operation changes the agent's total at once, so that the same accept can launch tasks on its result. The agent's
-checkpoint is the truth: whenever the agent registers, its state replaces the ledger, and the pending operations that it
+record is the truth: whenever the agent registers, its state replaces the ledger, and the pending operations that it
 lacks are dropped. Every operation and launch names the version of the resources that it relies on, so the agent carries
 out nothing that follows a lost operation. Source: Mesos src/master/master.cpp `_apply`, `updateOperationStatus`.
 """
@@ -406,7 +406,7 @@ class ResourceOperations(TermPart):
         operations: tuple[ResourceOperation, ...],
         moves: tuple[VolumeMove, ...],
     ) -> Pending:
-        """Make `total` the agent's, and have the agent checkpoint the operations that lead to it."""
+        """Make `total` the agent's, and have the agent store the operations that lead to it."""
         ledger = self._ledger(agent)
         kind = operations[-1].kind if operations else None
         # Mesos' API uses the version as a UUID, whose seventh byte names its type. Every decimal digit is a valid one.

@@ -322,7 +322,7 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
             line = why
         case "checkpoint":
             title = f"{name} waits for a checkpoint"
-            text = sentence(fault.text)
+            text = sentence(f"The instance {fault.text}")
             remedy = "Bring the host back. To start without the checkpoint, cancel the job and rerun it --from-scratch."
             line = why
         case "held-back":

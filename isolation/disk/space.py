@@ -27,6 +27,7 @@ from ...protocol.messages.containers import (
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.senders import Sender, may_send
 from ...runtime.storage.reserve import Reserve, is_full, remedy
+from ..checkpoint_links import find_link
 from ..confinement import syscalls
 from ..inside import closed_after
 from ..pipeline.paths import sandbox_of
@@ -179,16 +180,21 @@ class DiskSpacePort:
         for framework_id, container_id in message.containers:
             with contextlib.suppress(InvalidInput):  # an invalid id has no sandbox
                 sandboxes[container_id] = sandbox_of(self._work_dir, framework_id, container_id)
-        found: list[SandboxSize] = []
+        usages: dict[ContainerId, DiskUsage] = {}
 
         def on_look(look: Look) -> None:
-            found.append(_size(*look, self.download_bytes(Path(sandboxes[look.container_id]))))
+            name, usage = look
+            usages[name] = usages[name] + usage if name in usages else usage
 
         def on_done() -> None:
             self._round = None
-            self._outlet.send(sender, SandboxSizes(tuple(found)))
+            sizes = (_size(name, usage, self.download_bytes(Path(sandboxes[name]))) for name, usage in usages.items())
+            self._outlet.send(sender, SandboxSizes(tuple(sizes)))
 
-        self._round = Round(ScanTarget(name, sandbox, 0) for name, sandbox in sandboxes.items())
+        targets = [ScanTarget(name, sandbox, 0) for name, sandbox in sandboxes.items()]
+        links = {name: find_link(sandbox) for name, sandbox in sandboxes.items()}
+        targets += (ScanTarget(name, link.directory, 0) for name, link in links.items() if link is not None)
+        self._round = Round(targets)
         self._round.run(self._schedule, on_look, on_done)
 
 

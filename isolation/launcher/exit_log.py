@@ -15,7 +15,7 @@ written to both files, so a launcher crash loses nothing, whichever has the name
 until then, a host crash may bring back the old file, which has all that was ever synced.
 
 A short-lived thread syncs and compacts the log, so that a slow disk delays no launch, kill or exit. Only exits that no
-agent has acknowledged need a sync: the others are safe in the agent's checkpoint. The launcher may fork meanwhile,
+agent has acknowledged need a sync: the others are safe in the agent's recovery state. The launcher may fork meanwhile,
 because the thread only makes system calls and holds no lock that a child needs.
 """
 

@@ -34,6 +34,8 @@ class Writer(Value, frozen=True):
     principal: Id[Principal]
     user: Text
     """Its Unix user; empty: the agent's."""
+    is_rank: bool = False
+    """A rank that has finished runs again if another rank does not."""
 
 
 class HeldPart(Value, frozen=True):

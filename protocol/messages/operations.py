@@ -101,7 +101,7 @@ class ChangeResources(Message, frozen=True):
 
 
 class ApplyOperations(Message, frozen=True):
-    """Master to agent: checkpoint these operations. An agent whose resources are not at `base_version` has missed an
+    """Master to agent: store these operations. An agent whose resources are not at `base_version` has missed an
     earlier message, and registers again instead. Answer: OperationUpdate."""
 
     term: Term

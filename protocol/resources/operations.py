@@ -29,7 +29,7 @@ MAX_ROLE_BYTES = 64 << 10
 """Different reservations and volumes of one top-level role on one agent, and their encoded size. So a role leaves room
 for the others, and its offers stay small."""
 MAX_TOTAL_BYTES = 1 << 20
-"""The encoded size of an agent's total, which the agent checkpoints with every operation."""
+"""The encoded size of an agent's total, which the agent stores with every operation."""
 
 
 class ResourceOperation(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):

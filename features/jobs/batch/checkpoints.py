@@ -130,7 +130,9 @@ class Lineages:
         head = head_of(group, index)
         lineage = self._lineages.get(head) or Lineage(f"{job}/{group.spec.name}/{head[1]}")
         number = max(lineage.number + 1, int(now_s * 1_000))
-        return Checkpoint(group.spec.checkpoint or "", lineage.line, number, lineage.expected, host_count)
+        return Checkpoint(
+            group.spec.checkpoint or "", lineage.line, number, lineage.expected, host_count, group.spec.gang
+        )
 
     def source_of(self, head: Instance) -> str:
         """Return the attempt whose checkpoint the next one gets, as in `Lineage.sources`."""

@@ -56,6 +56,7 @@ from .templates import RESTART
 START_TIMEOUT = "5m"
 CHECKPOINT_WAIT = "24h"
 MIN_CHECKPOINT_WAIT_MS = 60_000
+MAX_CHECKPOINTS = 1_000
 MAX_CHECKPOINT_RANKS = 64
 MAX_MOUNTED_VOLUMES = 100
 """Of one batch, whose scheduler keeps asking the leader about each."""
@@ -217,6 +218,8 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             raise InvalidInput(
                 f"{where}.checkpoint: the folder is in the sandbox, and not in cwd; leave out one of them"
             )
+        if self.instances > MAX_CHECKPOINTS:
+            raise InvalidInput(f"{where}.checkpoint: at most {MAX_CHECKPOINTS:,} instances can have one; split the job")
         if self.gang and self.instances > MAX_CHECKPOINT_RANKS:
             raise InvalidInput(
                 f"{where}.checkpoint: each rank gets all files, so a gang may have {MAX_CHECKPOINT_RANKS} ranks; "

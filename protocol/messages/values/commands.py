@@ -137,6 +137,7 @@ class Checkpoint(Value, frozen=True):
     expected: Few[ExpectedPart] = ()
     host_count: int = 1
     """On how many hosts the attempt runs."""
+    is_of_gang: bool = False
 
 
 OOM_KILLS_TASK = "task"

@@ -15,6 +15,7 @@ from mesos_actor.protocol.messages.records import USER_KEY
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.judge.record import Process
+from mesos_actor.simulation.world.agent_ports import FakeTransfers
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, instruct, outcome, rows, submit
 from tests.simulation.cluster.drain_scene import drain, fail_over, load
@@ -101,6 +102,15 @@ def test_after_a_drain_each_rank_finds_the_files_of_all_ranks_and_the_old_copy_g
     earlier, later = sim.ledger()[:2], sim.ledger()[2:]
     assert all(has_all_of(rank, writer) for rank in later for writer in earlier)
     assert sorted(map(folders, sim.agents)) == [[], ["live"], ["live"]]
+
+
+def test_a_gangs_start_timeout_waits_for_a_long_copy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(FakeTransfers, "COPY_US", 40_000_000)
+    sim, _ = train(hosts=3, instances=2, gang=True, start_timeout="20s")
+
+    drain_first_host(sim)
+
+    assert await_start(sim, 4).task_id.endswith(".1")
 
 
 FAULTS: dict[str, Callable[[SimCluster], None]] = {

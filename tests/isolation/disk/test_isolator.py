@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.isolation.checkpoint_links import CheckpointLink, write_link
 from mesos_actor.isolation.disk import usage as disk_watch
 from mesos_actor.isolation.disk.isolator import WALK_EVERY, DiskIsolator
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT, HEADROOM_BYTES
@@ -429,3 +430,16 @@ def test_fetched_files_that_are_too_much_fail_the_launch(counted: Bench, monkeyp
 def test_without_quotas_the_agent_says_so(bench: Bench) -> None:
     assert [event for event, _ in bench.logged] == ["disk_not_counted"]
     assert bench.logged[0][1]["text"] == "sandboxes are looked at every 15 s instead"
+
+
+@pytest.mark.slow
+def test_the_checkpoint_folder_counts_towards_the_limit(bench: Bench, work_dir: Path) -> None:
+    folder = work_dir / "volumes/folder"
+    folder.mkdir(parents=True)
+    (folder / "model").write_bytes(os.urandom(3 * MIB))
+    bench.run(A, 2)
+    write_link(str(bench.sandbox(A)), CheckpointLink("out", str(folder)))
+
+    bench.schedule.advance(14.9)
+
+    assert [container_id for container_id, _ in bench.limited] == [A]

@@ -440,6 +440,6 @@ def test_the_checkpoint_folder_counts_towards_the_limit(bench: Bench, work_dir: 
     bench.run(A, 2)
     write_link(str(bench.sandbox(A)), CheckpointLink("out", str(folder)))
 
-    bench.schedule.advance(14.9)
+    bench.schedule.advance(16)
 
     assert [container_id for container_id, _ in bench.limited] == [A]

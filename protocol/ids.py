@@ -102,7 +102,8 @@ def framework_id(cluster: ClusterId, number: int, token: str = "") -> FrameworkI
 def id_number(name: str) -> int:
     """The sequence number in an agent or framework id, for sorting by age; 0 for any other string."""
     digits = name.partition("-")[2].partition("-")[0].removeprefix("S")
-    return int(digits) if digits.isascii() and digits.isdigit() else 0
+    # The string may be a user's label, and `int` raises on thousands of digits. SQLite takes only 64 bits.
+    return int(digits) if digits.isascii() and digits.isdigit() and len(digits) <= 18 else 0
 
 
 def offer_id(master: MasterId, number: int) -> OfferId:

@@ -76,6 +76,8 @@ NAMES = (
 """Their values are only compared, looked up or shown, so every text is valid."""
 DOCUMENTS = ("mesos-actor/notify", "mesos-actor/output", "slurm/options", "slurm/request")
 """Their formats belong to features, whose readers must expect any text."""
+OF_TASKS = ("mesos-actor/checkpoint-from", "mesos-actor/exclusive", "mesos-actor/may-requeue")
+"""The labels of a task. Their values are at most shown."""
 
 
 def number_in(labels: Mapping[str, str], name: str) -> int | None:

@@ -230,6 +230,8 @@ JobState = Literal["waiting", "running", "idle", "finished", "failed", "cancelle
 JOB_STATES: tuple[JobState, ...] = get_args(JobState)
 HELD_BY_RESTORE = "held after a restore"
 """`Progress.paused` of a job that waits for `mesos-actor release --restored`."""
+SUSPENDED = "is suspended, because the leader has failed on it; see: mesos-actor status"
+"""`JobRow.paused` of such a job."""
 CANCELLED = "cancelled"
 """The outcome of a job that somebody ended, or its beginning: `cancelled: interrupted`."""
 

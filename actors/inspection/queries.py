@@ -28,7 +28,7 @@ from ...protocol.messages.jobs import Fault, Scaling
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord
 from ...protocol.messages.values import Condition
 from ...protocol.resources.bundle import MILLI, Resources, total
-from ...protocol.task_state import TaskState
+from ...protocol.task_state import SUSPENDED, TaskState
 from ..access.visibility import Viewer
 from ..conditions import lasting
 from ..constraints import parse_constraint
@@ -407,6 +407,8 @@ def _add_live_state(view: View, framework: FrameworkEntry, row: JobRow) -> None:
     row["admitted_us"] = framework.admitted_us
     row["suppressed_roles"] = list(framework.suppressed)
     row["tasks"] = len(framework.tasks)
+    if framework.framework_id in view.cluster.failures.suspended:
+        row["paused"] = SUSPENDED
 
     progress = framework.progress
     if progress is not None:

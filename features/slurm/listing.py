@@ -395,6 +395,10 @@ def checked_request(text: str) -> Request | None:
     if not is_well_formed or count > MAX_ARRAY_TASKS:
         return None
 
+    amounts = (request.cpus, request.mem_mib, request.gpus, *request.layout)
+    if not all(0 <= amount < 1 << 63 for amount in amounts):
+        return None
+
     node_counts = [component.node_count for component in request.components]
     if node_counts and (min(node_counts) < 1 or sum(node_counts) != len(request.layout)):
         return None

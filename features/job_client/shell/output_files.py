@@ -739,7 +739,7 @@ async def _is_lost(client: Client, part: AttemptOutput) -> bool:
 
 def _plan_of(batch: JobRow) -> OutputPlan:
     """Raises InvalidInput for a label that `submit` has not written."""
-    with contextlib.suppress(msgspec.DecodeError):
+    with contextlib.suppress(msgspec.DecodeError, RecursionError):
         plan = msgspec.json.decode(batch["labels"][OUTPUT_LABEL], type=OutputPlan)
         patterns = plan.patterns() | {f"/{source}" for pairs in plan.fetched.values() for source, _ in pairs}
         are_valid = all(pattern.startswith("/") and not pattern_error(pattern, 1) for pattern in patterns)

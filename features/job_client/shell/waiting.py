@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.messages.jobs import OUTPUT_LABEL
+from ....protocol.task_state import SUSPENDED
 from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ....runtime.progress import tell
@@ -119,9 +120,10 @@ class _JobWatcher:
             self._fetch(cluster, [live])
             self._fetched_s = time.monotonic()
 
-        is_away = away_s(live) >= REPORT_AWAY_S
+        is_suspended = live.get("paused") == SUSPENDED
+        is_away = is_suspended or away_s(live) >= REPORT_AWAY_S
         if is_away and not self._has_reported_absence:
-            tell(away_text(live))
+            tell(f"job {live['number']} {SUSPENDED}" if is_suspended else away_text(live))
         self._has_reported_absence = is_away
         return live
 

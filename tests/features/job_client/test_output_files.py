@@ -445,3 +445,11 @@ def test_a_folder_that_a_task_has_delivered_cannot_be_a_marker(cluster: Cluster,
     with pytest.raises(InvalidInput, match="malformed"):
         cluster.fetch()
     assert cluster.copied == []
+
+
+@pytest.mark.parametrize("label", ["", "[]", '{"other":' + "[" * 20_000], ids=len)
+def test_any_other_text_in_the_label_is_called_malformed(cluster: Cluster, label: str) -> None:
+    cluster.labels = {OUTPUT_LABEL: label}
+
+    with pytest.raises(InvalidInput, match="malformed"):
+        cluster.fetch()

@@ -12,7 +12,7 @@ from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.slurm.allocation import Allocation
 from mesos_actor.features.slurm.listing import LIVE, QUERY, jobs_of
 from mesos_actor.features.slurm.planning import batch_of
-from mesos_actor.features.slurm.request import LABEL
+from mesos_actor.features.slurm.request import LABEL, Request
 from mesos_actor.features.slurm.scheduler import SlurmJob, SlurmState
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.quotas import TimeLimit, UpdateTimeLimit
@@ -222,12 +222,13 @@ def test_a_label_that_is_no_request_hides_no_other_job() -> None:
     sim = slurm_cluster(lambda _: FOREVER)
     request, group, _ = planned("--hold")
     spec = batch_of(request, group, "*", ())
-    for label in ("[]", '{"name": 1}', request._replace(array=[[0, 1 << 60, 1]]).encode()):
+    huge = (request._replace(array=[[0, 1 << 60, 1]]), request._replace(cpus=10**400), request._replace(mem_mib=-1))
+    for number, label in enumerate(("[]", '{"name": 1}', *map(Request.encode, huge))):
         job = Submission("batch", spec, {LABEL: label}, "slurm")
-        ask(sim, job.message(label[-20:], SlurmJob(spec), 1))
+        ask(sim, job.message(f"forged-{number}", SlurmJob(spec), 1))
     sbatch(sim, "--hold")
 
-    assert listed(sim) == {"4": "PENDING JobHeldUser"}
+    assert listed(sim) == {"6": "PENDING JobHeldUser"}
 
 
 def run_among_faults(seed: int) -> None:

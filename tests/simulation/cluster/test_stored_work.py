@@ -9,21 +9,21 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.leader_state.cluster_state import ClusterState
 from mesos_actor.actors.leader_state.failures import RESTART_INTENSITY
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.protocol import labels
 from mesos_actor.protocol.ids import FrameworkId, OperationId
-from mesos_actor.protocol.messages.jobs import PARENT_LABEL
+from mesos_actor.protocol.messages.jobs import PARENT_LABEL, WORKERS_LABEL
 from mesos_actor.protocol.messages.scheduler import Refused, Teardown
 from mesos_actor.protocol.validation import rules
 from mesos_actor.testing import SimCluster, cluster
+from tests.features.history.old_cluster import type_command
 from tests.features.jobs.job_cluster import ask, data_of, outcome, rows, submission, submit
 
 ROOT = Path(__file__).parents[3]
 LISTED = (*labels.NUMBERS, *labels.FLAGS, *labels.NAMES, *labels.DOCUMENTS)
-OF_TASKS = {"mesos-actor/exclusive", "mesos-actor/may-requeue"}
-"""Only the presence of these labels counts."""
 WEB = {"name": "web", "command": ["sleep", "9000"], "cpus": 1}
 SHORT = {"name": "short", "task": [{"name": "t", "command": ["sleep", "1"], "cpus": 1}]}
 URGENT = {"name": "urgent", "priority": 10, "task": [{"name": "t", "command": ["sleep", "1"], "cpus": 4}]}
@@ -53,7 +53,7 @@ def give_services_a_label(monkeypatch: pytest.MonkeyPatch, name: str, value: str
 def test_the_table_lists_every_label_that_the_code_names() -> None:
     files = (path for folder in ("protocol", "actors", "features") for path in (ROOT / folder).rglob("*.py"))
     pattern = re.compile(r'^(?:\w*LABEL|EVERY_HOST|HANDLES_DRAINS) = "(\w+[-/][\w/-]+)"', re.MULTILINE)
-    assert {name for path in files for name in pattern.findall(path.read_text())} - OF_TASKS == set(LISTED)
+    assert {name for path in files for name in pattern.findall(path.read_text())} == {*LISTED, *labels.OF_TASKS}
 
 
 @pytest.mark.parametrize("name", labels.NUMBERS)
@@ -89,9 +89,36 @@ def test_no_stored_label_harms_the_leader(name: str, monkeypatch: pytest.MonkeyP
     assert rows(sim, "status", "cluster")
 
 
+class Relabelled(BuiltInFramework):
+    """Gets its labels only after its admission, which alone checks that a parent exists."""
+
+    def __init__(self, later: dict[str, str]) -> None:
+        self.later = later
+
+    def on_registered(self, framework_id: FrameworkId) -> None:
+        if self.labels != self.later:
+            self.labels = self.later
+            self.update_info()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "value", ["c-" + "9" * 5_000, "c-" + "9" * 30, "²,\0\n=", ""], ids=lambda value: repr(value[:9])
+)
+def test_no_label_that_a_framework_sets_later_harms_the_leader(value: str) -> None:
+    sim = cluster(agents=1, invariants=False)
+    for name in (*labels.NAMES, *labels.DOCUMENTS):
+        sim.spawn(Relabelled({name: value, WORKERS_LABEL: ""}))
+    sim.run(40)
+
+    changed = {name for job in rows(sim, "frameworks", "cluster") for name in job["labels"]}
+    assert changed >= {*labels.NAMES, *labels.DOCUMENTS} - {PARENT_LABEL}
+    assert not problems(sim).keys() & {"leader-failing", "job-suspended"}
+
+
 def failing_cluster() -> tuple[SimCluster, FrameworkId, set[str]]:
     """Return a cluster that survives failed handlers, a service there, and that service's task."""
-    sim = cluster(agents=1, tolerate_failures=True, invariants=False)
+    sim = cluster(agents=1, master={"history_max_age_ms": 86_400_000}, tolerate_failures=True, invariants=False)
     master = sim.masters[0]
     master.host.restart_intensity = RESTART_INTENSITY
     master.crash()
@@ -132,6 +159,8 @@ def test_a_timer_that_fails_on_a_job(kind: str, needs_definition: bool, monkeypa
     assert f"the timer '{kind}' (ValueError: planted)" in found["job-suspended"]["text"]
     assert ("leader-failing" in found) is not needs_definition
     assert running(sim) == tasks
+    for command in ("wait --for 1ms 0", "why 0"):
+        assert "suspended" in type_command(sim, command, "cluster").text
     if needs_definition:
         assert outcome(sim, submit(sim, "batch", SHORT)) == "finished"
 

@@ -208,6 +208,10 @@ class Access:
         """The Unix user of the principal's tasks that name none; empty: the agent's own."""
         return next(("" if user == AGENT_USER else user for user in self.users_of(principal, role)), "")
 
+    def user_after_takeover(self, principal: str, user: str, role: str = "") -> str:
+        """The Unix user of a job that has run as `user`, once `principal` owns the job; empty: the agent's own."""
+        return user if user and self.may_run_as(principal, user, role) else self.default_user(principal, role)
+
     def is_kept_off_host_network(self, principal: str, role: str = "") -> bool:
         """Whether the principal's tasks get the network `bridge` where they ask for the host's."""
         networks = (rule.network for rule in self._rules_in(principal, role) if rule.network)

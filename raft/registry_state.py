@@ -500,9 +500,7 @@ def _transfer_job(state: RegistryState, _cluster: ClusterRecord, command: Transf
         return NotApplied("unauthorized", text)
 
     role = first_role(record.info) if command.takes_user_of_role else ""
-    user = record.info.user
-    if not (user and state.access.may_run_as(owner, user, role)):
-        user = state.access.default_user(owner, role)
+    user = state.access.user_after_takeover(owner, record.info.user, role)
     info = replace(record.info, principal=owner, user=user)
     # The former owner chose the operation id, and the new one may use the same.
     changed = replace(record, info=info, operation_id=OperationId(""))

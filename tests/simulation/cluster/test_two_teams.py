@@ -93,6 +93,21 @@ def test_a_job_that_is_taken_over_runs_as_its_teams_user(sim: SimCluster) -> Non
     assert sim.leader.cluster.frameworks[job].info.user == "lab"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("role", "is_refused"), [("ads", False), ("lab", True)])
+def test_a_takeover_that_would_get_another_teams_user_waits_for_the_end_of_the_upgrade(
+    sim: SimCluster, role: str, is_refused: bool
+) -> None:
+    data_of(ask(sim, ChangeAccess(OperationId("own"), (rule("ida", users="ida", roles=role),)), "cluster"))
+    job = submit(sim, "service", WEB | {"role": role}, "ida")
+    data_of(ask(sim, ChangeAccess(OperationId("left"), (rule("ida", users="ida", roles="other"),)), "cluster"))
+    sim.leader.cluster.finished_release = "0.6"
+
+    answer = ask(sim, TakeOverJob(ID, job), "carol")
+    assert (isinstance(answer, Refused) and "finish-upgrade" in answer.text) is is_refused
+    assert sim.leader.cluster.frameworks[job].info.user == ("ida" if is_refused else role)
+
+
 def test_the_simulator_notices_another_teams_user(sim: SimCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Access, "users_of", lambda access, principal, _role="": access.grant(principal).users)
     with pytest.raises(InvariantViolation, match="which is another team's"):

@@ -58,6 +58,8 @@ class Sources(NamedTuple):
     """That of the newest task, for a job whose origin knows none."""
     gaps: Sequence[str] = ()
     """A sentence for each source that could not be read."""
+    is_of_another_user: bool = False
+    """Then no rerun is suggested, because it would give that user's command the reader's rights."""
 
 
 class ReportBuilder:
@@ -68,7 +70,8 @@ class ReportBuilder:
         self._job = sources.attempts[-1]
         self._origin = sources.origin
         self._instances = newest_instances(sources.logs)
-        self._may_rerun = bool(self._instances) and all(map(has_ended, sources.attempts))
+        is_rerunnable = bool(self._instances) and all(map(has_ended, sources.attempts))
+        self._may_rerun = is_rerunnable and not sources.is_of_another_user
 
         # The history's word comes last and counts, since only the history knows limits and requeues.
         endings = [*map(_ending_of, self._ended_recently()), *sources.sums.endings]
@@ -226,6 +229,9 @@ class ReportBuilder:
             yield f"The errors of only some failed tasks were read; for all, see: {logs}"
         if self._may_rerun and failures and (note := self._origin.rerun_note()):
             yield note
+        if failures and self._sources.is_of_another_user:
+            owner = self._job["principal"]
+            yield f"{owner} has written this job, and it would run with your rights; ask {owner} to rerun it."
 
 
 def _recorded_cause(record: InstanceRecord | None) -> Cause:

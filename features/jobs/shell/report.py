@@ -24,7 +24,7 @@ from ..report.origin import Origin
 from ..report.record import JobReport
 from ..report.sums import TaskSums
 from ..specs.jobs import batch_spec
-from ..summary import has_ended, kind_of, submitted_kind
+from ..summary import has_ended, kind_of, state_of, submitted_kind
 from .lookup import MAX_IDS, attempts_of, id_lists, latest_run, read_history, read_log, without_skipped
 from .tasks import locate_tasks
 
@@ -99,7 +99,12 @@ async def _read_sources(client: Client, attempts: Sequence[JobRow]) -> Sources:
     if not origin.command() and kind_of(job) not in ("calls", "actors"):  # their command only starts our worker
         for task in await read_history(client, "tasks", {"framework_id": job["framework_id"]}, 1):
             command = task.get("command", "")
-    return Sources(attempts, logs, TaskSums(), recent, origin, command, gaps)
+
+    is_of_another_user = False
+    if logs and has_ended(job) and any(state_of(attempt) != "finished" for attempt in attempts):
+        reader = (await client.query("access"))[0]["asker"]
+        is_of_another_user = all(attempt["principal"] != reader for attempt in attempts)
+    return Sources(attempts, logs, TaskSums(), recent, origin, command, gaps, is_of_another_user)
 
 
 async def _add_sums(client: Client, sources: Sources) -> Sources:

@@ -15,9 +15,10 @@ from mesos_actor.features.jobs.hosting.condensed import CondensedLog
 from mesos_actor.protocol.errors import Unanswered
 from mesos_actor.protocol.messages.jobs import SubmitJob
 from mesos_actor.runtime.client import Client
-from mesos_actor.testing import SimCluster
+from mesos_actor.testing import Run, SimCluster
 from tests.features.history.old_cluster import batch, let_the_registry_forget, team_cluster, type_command
 from tests.features.jobs.job_cluster import instruct, outcome, rows, submit
+from tests.features.slurm.simulated import sbatch
 
 WHOLE = "--name sweep --instances 3 -- false"
 """The end of a rerun's options, with which its user writes the definition."""
@@ -85,6 +86,20 @@ def test_nobody_else_runs_a_stored_definition_unread(principal: str, options: st
 
     assert "ann has written that job, and it would run with your rights" in rerun(sim, options, principal)
     assert len(rows(sim, "frameworks")) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["wait", "show"])
+def test_only_its_author_is_given_the_commands_that_rerun_a_job(command: str) -> None:
+    sim = team_cluster(runs=lambda _launch: Run(exit_status=1))
+    outcome(sim, submit(sim, "batch", batch("sweep", "false")))
+    outcome(sim, sbatch(sim, ""))
+
+    for number, advice in ((0, "submit --again 0"), (1, "&& sbatch")):
+        assert advice in type_command(sim, f"{command} {number}").text
+        for principal in ("cluster", "abe"):
+            text = type_command(sim, f"{command} {number}", principal).text
+            assert advice not in text and "ask ann to rerun it" in text
 
 
 def test_a_stored_definition_names_no_folder_to_send(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -63,12 +63,17 @@ class IdRanges:
 
         reserved = list(self._reserved())  # without the lock: a name service that hangs must not hold up other users
         with self._lock:
-            if user_id not in self._first_ids:
+            while user_id not in self._first_ids:
                 first_id = self._find_free_range(user_id, reserved)
-                (self._directory / str(first_id)).symlink_to(str(user_id))
+                try:
+                    (self._directory / str(first_id)).symlink_to(str(user_id))
+                except FileExistsError:
+                    # Launches and each transfer have an IdRanges of their own, which may just have taken this range.
+                    if first_id not in self.allocated().values():
+                        raise
                 sync_directory(self._directory)
                 sync_directory(self._directory.parent)
-                self._first_ids[user_id] = first_id
+                self._first_ids = self.allocated()
             return self._first_ids[user_id]
 
     def _find_free_range(self, user_id: int, reserved: Iterable[range]) -> int:

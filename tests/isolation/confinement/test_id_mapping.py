@@ -26,6 +26,21 @@ def test_a_range_is_the_same_on_every_host_and_after_a_restart_and_nobody_elses(
         ranges.first_id_of(first_ids[999] + 5)
 
 
+@pytest.mark.parametrize("rival", [998, 998 + RANGE_COUNT], ids=["the same user", "another user with that range"])
+def test_two_allocations_at_the_same_moment_agree(tmp_path: Path, rival: int) -> None:
+    """Two checkpoints may arrive together on a host that has never seen their user."""
+    first_ids = {}
+
+    def allocate_meanwhile() -> list[range]:
+        first_ids[rival] = IdRanges(tmp_path, list).first_id_of(rival)
+        return []
+
+    first_id = IdRanges(tmp_path, allocate_meanwhile).first_id_of(998)
+
+    assert (first_id == first_ids[rival]) == (rival == 998)
+    assert IdRanges(tmp_path, list).allocated() == first_ids | {998: first_id}
+
+
 def test_a_range_has_no_id_that_the_host_uses(tmp_path: Path) -> None:
     border = FIRST_ID + 2 * RANGE_SIZE
     assert IdRanges(tmp_path, lambda: [range(border - 1, border + 1)]).first_id_of(1) == border + RANGE_SIZE

@@ -36,12 +36,13 @@ def executor(two_agents: LocalCluster, tmp_path: Path, monkeypatch: pytest.Monke
 def queue(executor: MesosActorExecutor, task_id: str, **options: object) -> Any:
     """Queue a task instance, and return it."""
     from airflow.executors.workloads import ExecuteTask
+    from sqlalchemy.orm import Session
 
     ti = {"id": uuid.uuid4(), "dag_version_id": uuid.uuid4(), "dag_id": "d", "task_id": task_id, "run_id": "r"}
     ti |= {"try_number": 1, "pool_slots": 1, "priority_weight": 1, "executor_config": {"mesos_actor": options}}
     fields = {"ti": {**ti, "map_index": -1}, "dag_rel_path": "d.py", "bundle_info": {"name": "b"}, "log_path": None}
     workload = ExecuteTask.model_validate(fields | {"token": "t"})
-    executor.queued_tasks[workload.key] = workload
+    executor.queue_workload(workload, Session())
     executor.heartbeat()
     return workload.ti
 
@@ -72,7 +73,7 @@ def test_a_task_that_resumes_waits_for_its_last_job(executor: MesosActorExecutor
     ti = queue(executor, "deferred")
     framework_id, first = next_event(executor, two_agents, ti)[1].split("/")
     queue(executor, "deferred")
-    assert list(executor.queued_tasks) == [ti.key]
+    assert [key for waiting in executor.executor_queues.values() for key in waiting] == [ti.key]
     DetachedCommands(framework_id).kill(first).result()
     assert next_event(executor, two_agents, ti)[0] == "failed"
     assert executor.has_task(ti)  # so the scheduler ignores that event
@@ -91,7 +92,7 @@ def test_the_executor_outlives_a_teardown(executor: MesosActorExecutor, two_agen
 def test_wrong_options_fail_only_their_task(executor: MesosActorExecutor, options: dict[str, object]) -> None:
     state, why = executor.event_buffer[queue(executor, "wrong", **options).key]
     assert state == "failed" and next(iter(options)) in why
-    assert not executor.running and not executor.queued_tasks
+    assert not executor.running and not any(executor.executor_queues.values())
 
 
 def test_options_arrive(executor: MesosActorExecutor, two_agents: LocalCluster) -> None:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from airflow.configuration import AIRFLOW_HOME
 from airflow.executors.base_executor import BaseExecutor, get_execution_api_server_url
-from airflow.executors.workloads import ExecuteTask
+from airflow.executors.workloads import ExecuteTask, WorkloadType
 from airflow.utils.state import TaskInstanceState
 
 from mesos_actor import CommandHandle, Commands, CommandState, DetachedCommands, JobOptions, LocalError, MesosActorError
@@ -40,7 +40,7 @@ class MesosActorExecutor(BaseExecutor):
     report is missing: the job could not start, or was killed or lost.
     """
 
-    supports_callbacks = True
+    supported_workload_types = frozenset({WorkloadType.EXECUTE_TASK, WorkloadType.EXECUTE_CALLBACK})
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -70,8 +70,7 @@ class MesosActorExecutor(BaseExecutor):
             key = workload.key
             if key in self.running:
                 continue  # a deferred task has resumed before the end of its first job is known; it stays queued
-            for queue in (self.queued_tasks, self.queued_callbacks):
-                queue.pop(key, None)  # type: ignore[arg-type]  # each queue has one kind of key
+            self.executor_queues[workload.type].pop(key, None)
             try:
                 self._jobs[key] = self._start_job(workload)
             except MesosActorError as error:
@@ -188,7 +187,7 @@ class MesosActorExecutor(BaseExecutor):
 
     def revoke_task(self, *, ti: TaskInstance) -> None:
         """Kill and forget a task instance that is stuck in the queue, without an event."""
-        self.queued_tasks.pop(ti.key, None)
+        self.executor_queues[WorkloadType.EXECUTE_TASK].pop(ti.key, None)
         self.running.discard(ti.key)
         self._kill(ti.key)
 

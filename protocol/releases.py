@@ -26,6 +26,7 @@ ADDITIONS: frozenset[str] = frozenset(
         "ExpectedPart",
         "HeldPart",
         "StreamRecord.was_warned",
+        "TaskHistory.checkpoint_from",
         "TaskSpec.checkpoint",
         "TaskSpec.checkpoint_wait",
         "TransferJob.takes_user_of_role",

@@ -18,6 +18,7 @@ from ...protocol.priorities import priority_of
 from ...protocol.task_state import TaskState
 from ...protocol.variables import ESCAPE
 from ..jobs.batch.attempts import REQUEUE_LABEL, is_unfinished
+from ..jobs.batch.checkpoints import SOURCE_LABEL
 from ..jobs.specs.placeholders import ITEM
 
 MAX_MESSAGE_CHARS = 200
@@ -85,6 +86,7 @@ def task_row(
         priority_of(info.labels),
         stream.gpu_time_ms,
         _item(command),
+        task.labels.get(SOURCE_LABEL, "")[:MAX_MESSAGE_CHARS] if command and command.checkpoint else "",
     )
 
 

@@ -89,6 +89,8 @@ class TaskHistory(Value, frozen=True, array_like=True, omit_defaults=False):
     """How long its GPUs have computed, added up, if that was measured."""
     item: Id[str] = ""
     """The beginning of its instance's item of `each`. It is guarded like `command`."""
+    checkpoint_from: Id[str] = ""
+    """The attempt whose checkpoint folder it was given; empty if it was given none."""
 
 
 class UsageHistory(Value, frozen=True, array_like=True, omit_defaults=False):

@@ -194,6 +194,10 @@ class Interruptions(TypedDict):
     """How many there are."""
     ran_ms: int
     """How long they had run, added up."""
+    with_checkpoint: int
+    """How many were followed by an attempt that got the checkpoint folder."""
+    without_checkpoint: int
+    """How many were followed by an attempt that got none. The others have had no next attempt in this job."""
 
 
 class JobAccounting(TypedDict, total=False):

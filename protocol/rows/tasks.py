@@ -97,6 +97,8 @@ class TaskAccounting(TypedDict, total=False):
     """The number of ranks in its gang; 0: it is in none."""
     priority: int
     """Its job's priority."""
+    checkpoint_from: str
+    """The attempt whose checkpoint folder it was given, such as `train.0 of job 7`; empty if it was given none."""
 
 
 class PastTask(TaskBasics, TaskAccounting):

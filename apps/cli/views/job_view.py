@@ -115,7 +115,8 @@ TASKS: Sequence[Column[TaskRow]] = [
 async def with_history(client: Client, jobs: Sequence[JobRow], *, sums_live_jobs: bool = True) -> list[ListedJob]:
     """Return the jobs with their times and their tasks' counts from the history, `job_state` and `queue`."""
     past: dict[str, PastJob] = {}
-    summed = [job for job in jobs if sums_live_jobs or has_ended(job)]  # a service may have had a year of crashes
+    # A live service may have had a year of crashes. Of a live batch, the user must see the interruptions.
+    summed = [job for job in jobs if sums_live_jobs or has_ended(job) or kind_of(job) == "batch"]
     for ids in id_lists([job["framework_id"] for job in summed]):
         past |= {row["framework_id"]: row for row in await read_history(client, "frameworks", {"framework_id": ids})}
 

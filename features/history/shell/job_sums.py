@@ -83,17 +83,23 @@ _INTERRUPTION = f"""CASE
     {_EVICTED}
     WHEN launched_us < newest_us THEN CASE state WHEN 'KILLED' THEN 'a requeue or another rank' ELSE 'a lost host' END
 END"""
+# Only the ids of later attempts end in two numbers. That test is far cheaper than INSTANCE.
+_IS_LATER_ATTEMPT = "task_id GLOB '*.[0-9]*.[0-9]*'"
+_NEXT_SOURCE = "lead(checkpoint_from) OVER (PARTITION BY framework_id, instance ORDER BY launched_us)"
 
 
 def interruptions_of(tasks: str) -> str:
     """Return the SQL for the JSON list of `Interruptions` among the rows `tasks`, such as `tasks WHERE role = 'a'`."""
-    # Only the ids of later attempts end in two numbers. That test is far cheaper than INSTANCE.
     newest = f"""SELECT framework_id AS job, {INSTANCE} AS instance, max(launched_us) AS newest_us
-        FROM (SELECT * FROM {tasks}) WHERE task_id GLOB '*.[0-9]*.[0-9]*' GROUP BY 1, 2"""
-    unfinished = f"""SELECT *, {INSTANCE} AS instance FROM (SELECT * FROM {tasks})
-        WHERE state != 'FINISHED' AND started_us > 0 AND NOT instr(task_id, ':')"""
-    return f"""SELECT json_group_array(json_object('cause', why, 'tasks', tasks, 'ran_ms', ran_ms)) FROM (
-        SELECT {_INTERRUPTION} AS why, count(*) AS tasks, sum(max(0, seen_us - started_us)) / 1000 AS ran_ms
+        FROM (SELECT * FROM {tasks}) WHERE {_IS_LATER_ATTEMPT} GROUP BY 1, 2"""
+    started = f"""SELECT *, {INSTANCE} AS instance FROM (SELECT * FROM {tasks})
+        WHERE (state != 'FINISHED' OR {_IS_LATER_ATTEMPT}) AND started_us > 0 AND NOT instr(task_id, ':')"""
+    unfinished = f"SELECT * FROM (SELECT *, {_NEXT_SOURCE} AS next_source FROM ({started})) WHERE state != 'FINISHED'"
+    return f"""SELECT json_group_array(json_object(
+        'cause', why, 'tasks', tasks, 'ran_ms', ran_ms, 'with_checkpoint', given, 'without_checkpoint', followed - given
+    )) FROM (
+        SELECT {_INTERRUPTION} AS why, count(*) AS tasks, sum(max(0, seen_us - started_us)) / 1000 AS ran_ms,
+            count(next_source) AS followed, count(nullif(next_source, '')) AS given
         FROM ({unfinished}) AS stopped LEFT JOIN ({newest}) AS later
             ON later.job = stopped.framework_id AND later.instance = stopped.instance
         GROUP BY 1 HAVING why IS NOT NULL ORDER BY 2 DESC, 1

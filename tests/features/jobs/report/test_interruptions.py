@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -32,10 +33,11 @@ CAUSES: dict[str, Callable[[SimCluster], object]] = {
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("keys", [{}, {"checkpoint": "out"}], ids=["plain", "checkpoint"])
 @pytest.mark.parametrize("cause", CAUSES)
-def test_an_interruption_is_told_with_its_cause(cause: str) -> None:
+def test_an_interruption_is_told_with_its_cause(cause: str, keys: dict[str, Any]) -> None:
     sim = team_cluster()
-    job = submit(sim, "batch", batch("train", "sleep", "60", time_limit=100, requeues=1) | {"role": "ads"})
+    job = submit(sim, "batch", batch("train", "sleep", "60", time_limit=100, requeues=1, **keys) | {"role": "ads"})
     sim.run(30)
     CAUSES[cause](sim)
     sim.run(12)
@@ -46,8 +48,24 @@ def test_an_interruption_is_told_with_its_cause(cause: str) -> None:
     for command in ("wait", "show", "jobs -o wide"):
         words = " ".join(type_command(sim, command if "jobs" in command else f"{command} train").text.split())
         assert "1 task was interrupted after" in words, command
-        assert f", by {cause}" in words, command
+        assert f", by {cause}; the next attempt got {'the' if keys else 'no'} checkpoint folder" in words, command
     assert "train.0 has had earlier attempts" in type_command(sim, "logs train").text
+
+
+@pytest.mark.slow
+def test_a_live_batch_tells_of_its_interruptions_and_only_of_attempts_that_have_started() -> None:
+    sim = team_cluster()
+    submit(sim, "batch", batch("train", "sleep", "600", checkpoint="out") | {"role": "ads"})
+    sim.run(30)
+    drain(sim)
+    sim.run(30)
+    type_command(sim, "hold train")
+    type_command(sim, "drain agent0", "cluster")
+    sim.run(30)
+
+    for command in ("show train", "jobs -o wide"):
+        words = " ".join(type_command(sim, command).text.split())
+        assert "2 by a drain; the next attempt got the checkpoint folder" in words, command
 
 
 @pytest.mark.parametrize("end", ["finishes", "fails", "is cancelled"])

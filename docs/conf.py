@@ -19,7 +19,7 @@ SECTIONS = {
     "Start": ("docs/start", "install tutorial concepts comparison from-slurm from-mesos *"),
     "Run work": (
         "docs/work",
-        "commands workdir packages ssh batches sweeps report curves gangs mpi services configuration cron "
+        "commands workdir packages ssh batches sweeps report curves training gangs mpi services configuration cron "
         "terminal page "
         "resources gpus placement containers *",
     ),

@@ -25,7 +25,7 @@ from mesos_actor.simulation.judge.record import (
     NEVER,
 )
 from tests.cluster.separate_hosts import Network, wait_until, why_impossible
-from tests.rig import stores
+from tests.rig import stores, trainings
 from tests.rig.checks import Claim, check_cluster, check_promises, complete_record
 from tests.rig.faults.disks import FILLER
 from tests.rig.premises import Layout, Premises
@@ -40,6 +40,11 @@ TOO_LARGE_TO_KEEP = ("sandboxes", "images", "*.ext4", "*.pt", FILLER)
 STORIES = 100
 
 Play = Callable[[Premises], Iterator[Claim]]
+SCRIPTED: dict[str, tuple[Layout, Play, Callable[[], str]]] = {
+    "stores": (stores.LAYOUT, stores.play_stores, stores.missing_program),
+    "trainings": (trainings.LAYOUT, trainings.play_trainings, trainings.missing_program),
+}
+"""The scenarios whose steps are fixed, each with the function that says which outside program is missing."""
 
 
 def play_faults(premises: Premises, scenario: Scenario, plants_loss: bool) -> Iterator[Claim]:
@@ -131,12 +136,13 @@ def choose_scenario(options: argparse.Namespace) -> Scenario:
 def choose_play(options: argparse.Namespace) -> tuple[Layout, Play]:
     """Raises ValueError, which names the option that does not fit."""
     shapes_faults = options.minutes is not None or options.faults or options.masters or options.agents
-    if options.scenario == "stores":
+    if options.scenario in SCRIPTED:
+        layout, play, missing_program = SCRIPTED[options.scenario]
         if shapes_faults or options.plant_loss or options.story or options.stories is not None:
-            raise ValueError("stores takes only --output")
-        if reason := stores.missing_program():
-            raise ValueError(f"stores {reason}")
-        return stores.LAYOUT, stores.play_stores
+            raise ValueError(f"{options.scenario} takes only --output")
+        if reason := missing_program():
+            raise ValueError(f"{options.scenario} {reason}")
+        return layout, play
 
     if options.scenario != "user":
         if options.story or options.stories is not None:
@@ -157,7 +163,7 @@ def choose_play(options: argparse.Namespace) -> tuple[Layout, Play]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.rig", description=__doc__)
-    parser.add_argument("scenario", choices=[*SCENARIOS, "user", "stores"])
+    parser.add_argument("scenario", choices=[*SCENARIOS, "user", *SCRIPTED])
     parser.add_argument("--minutes", type=float, help="go on for at least this long; with 0, each fault occurs once")
     parser.add_argument("--faults", nargs="+", metavar="NAME", help="only these of the scenario's faults")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="draws the faults (a random one)")

@@ -175,6 +175,7 @@ class Autoscaler(HostSupply):
             if not is_writing:
                 self._write(ctx, life, state)
             self._drain_spare_hosts(ctx, life, agents)
+            self._reuse_stuck_host(ctx, life, agents)
             self._remove_stopped_agents(ctx, life, agents)
             for call in life.begin_due_calls(ctx.now_us):
                 ctx.send(PROVIDERS, call)
@@ -251,9 +252,27 @@ class Autoscaler(HostSupply):
             is_spare = left > pool.min_hosts and ctx.now_us >= spare_from_us and name not in self._needs.kept
             if is_spare or left > max_hosts:
                 left -= 1
-                cordon = Cordon(ctx.now_us, f"the pool {pool.name} no longer needs it", DRAIN)
+                cordon = Cordon(ctx.now_us, _drain_reason(pool.name), DRAIN)
                 self._term.registry.propose(ctx, ("pool-host", name), SetCordon(agents[name].agent_id, cordon))
                 self._wake(ctx, PASS_US)
+
+    def _reuse_stuck_host(self, ctx: Context, life: Lifecycle, agents: Mapping[str, AnyAgent]) -> None:
+        """Give waiting work a spare host that cannot leave, because it has the only copy of a checkpoint or of results.
+        Such a host counts towards `max`, so its own job might otherwise wait for ever."""
+        pool = life.pool
+        names = [host.name for host in life.hosts if host.phase == "running"]
+        has_room = sum(_is_staying(agents.get(name)) for name in names) < pool.max_hosts
+        if pool.name not in self._needs.lacking or not has_room or any(map(self._is_being_drained, names)):
+            return
+
+        for name in names:
+            agent = agents.get(name)
+            if not (isinstance(agent, AgentEntry) and agent.connected and agent.save_problem):
+                continue
+            if agent.cordon is not None and agent.cordon.reason == _drain_reason(pool.name):
+                self._idle_since_us[name] = ctx.now_us
+                self._term.registry.propose(ctx, ("pool-host", name), SetCordon(agent.agent_id, None))
+                return
 
     def _is_being_drained(self, name: str) -> bool:
         return self._term.registry.pending.about(("pool-host", name)) is not None
@@ -292,6 +311,10 @@ class Autoscaler(HostSupply):
             if shows_file:
                 row["file"] = self.pools[name].pool.file
             yield name, row.copy, 1
+
+
+def _drain_reason(pool: str) -> str:
+    return f"the pool {pool} no longer needs it"
 
 
 def _is_staying(agent: AnyAgent | None) -> bool:

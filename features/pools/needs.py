@@ -46,6 +46,8 @@ class Needs:
         """By pool."""
         self.kept: set[str] = set()
         """The hosts on which waiting work counts."""
+        self.lacking: set[str] = set()
+        """The pools that may not start all the hosts that waiting work needs."""
         self.waits: dict[FrameworkId, HostWait] = {}
         self.waiting_since_us: dict[FrameworkId, int] = {}
         self._unused_since_us: dict[tuple[FrameworkId, str], int] = {}
@@ -61,6 +63,7 @@ class Needs:
         self._barred_until_us = {key: end_us for key, end_us in self._barred_until_us.items() if now_us < end_us}
         self.launches.clear()
         self.kept = find_hosts_kept_for_gangs(view)
+        self.lacking.clear()
         self.waits.clear()
         if not waiting:
             self._unused_since_us.clear()
@@ -109,6 +112,8 @@ class Needs:
     ) -> None:
         job = work.framework_id
         self.kept.update(room.info.hostname for room in outcome.rooms)
+        if outcome.lacking is not None:
+            self.lacking.add(outcome.lacking.pool.name)
 
         coming = [room for room in outcome.rooms if room.is_coming]
         if coming:

@@ -19,7 +19,7 @@ from mesos_actor.protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas,
 from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.testing import cluster
-from tests.features.jobs.job_cluster import ask, data_of, rows, submit
+from tests.features.jobs.job_cluster import ask, data_of, instruct, rows, submit
 from tests.features.pools.pool_cluster import FILE, apply, batch, has_finished, new_id, problems, wait_text, with_pool
 
 
@@ -302,3 +302,20 @@ def test_a_forgotten_pool_ends_no_host_until_it_is_defined_again() -> None:
 
     apply(sim)
     sim.until(lambda: not sim.cloud.running, within_s=30)
+
+
+@pytest.mark.parametrize("hosts", [1, 2])
+def test_hosts_that_stay_for_a_held_jobs_checkpoint_serve_the_job_again_and_then_leave(hosts: int) -> None:
+    sim = with_pool(max=hosts)
+    job = batch(sim, hosts, run_s=40, cpus=2, gang=hosts > 1, checkpoint="out")
+    sim.until(lambda: len(sim.ledger()) == hosts)
+    instruct(sim, job, "update", hold=True)
+    instruct(sim, job, "requeue", tasks=["t.0"])
+    sim.run(120)
+    assert any("checkpoint of t." in text for text in problems(sim).values())
+
+    instruct(sim, job, "update", hold=False)
+
+    sim.until(lambda: has_finished(sim, job), within_s=200)
+    assert len(sim.ledger()[-1].inherited) == hosts
+    sim.until(lambda: not sim.cloud.running, within_s=100)

@@ -140,8 +140,8 @@ class TaskKills:
     def _kill_with_warning(self, ctx: Context, run: TaskRun, message: KillTask, grace_ms: int) -> None:
         """Kill a task that has asked to be warned of the cluster's stops."""
         is_eviction = message.killed_by in EVICTORS
-        if message.grace_ms == WARN_FIRST:  # the evicted rank may have all the time that it has asked for
-            self.evict(ctx, run, warning_ms=None)
+        if message.grace_ms == WARN_FIRST:
+            self.evict(ctx, run, warning_ms=max(message.warning_ms, WARNING_MS))
         elif is_eviction and message.grace_ms >= 0:
             self.evict(ctx, run, within_ms=message.grace_ms)
         elif is_eviction and message.within_ms:

@@ -131,7 +131,7 @@ class Kills(TermPart):
             agent.kills[task.framework_id, task.task_id] = grace_ms
             agent.revision += 1
             if agent.connected:
-                ctx.send(agent.address, kill_message(self, task.framework_id, task.task_id, grace_ms))
+                ctx.send(agent.address, kill_message(ctx, self, task.framework_id, task.task_id, grace_ms))
 
     @handles(SetTimeLimits, sender=Sender.FRAMEWORK)
     def on_set_time_limits(self, ctx: Context, framework: FrameworkEntry, message: SetTimeLimits) -> None:
@@ -273,13 +273,23 @@ class Kills(TermPart):
         return self.cluster.frameworks[task.framework_id].info
 
 
-def kill_message(part: TermPart, framework_id: FrameworkId, task_id: TaskId, grace_ms: int) -> KillTask:
+def kill_message(ctx: Context, part: TermPart, framework_id: FrameworkId, task_id: TaskId, grace_ms: int) -> KillTask:
     """Return the message that kills a task, or repeats its kill. The leader need not know the task."""
     framework = part.cluster.frameworks.get(framework_id)
     task = framework.tasks.get(task_id) if framework is not None else None
     killed_by = task.killed_by if task is not None else Principal("")
     within_ms = part.settings.preemption_max_grace_ms if killed_by == PREEMPTION else 0
-    return KillTask(part.term.number, framework_id, task_id, grace_ms, killed_by, within_ms=within_ms)
+    warning_ms = _longest_warning_ms(part, framework_id, ctx.now_us) if grace_ms == WARN_FIRST else 0
+    return KillTask(
+        part.term.number, framework_id, task_id, grace_ms, killed_by, within_ms=within_ms, warning_ms=warning_ms
+    )
+
+
+def _longest_warning_ms(part: TermPart, framework_id: FrameworkId, now_us: int) -> int:
+    """Return the most time that the operator allows any evicted task of the job: by a preemption, or by a drain."""
+    draining = (agent for agent in part.cluster.vacating.values() if agent.drain is not None)
+    deadlines_us = [agent.deadline_us for agent in draining if any(user == framework_id for user, _ in agent.used)]
+    return max(part.settings.preemption_max_grace_ms, (max(deadlines_us, default=0) - now_us) // 1_000)
 
 
 def _bounded(grace_ms: int) -> int:

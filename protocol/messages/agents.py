@@ -310,6 +310,8 @@ class KillTask(Message, frozen=True):
     not end it soon, the agent kills the executor."""
     within_ms: int = 0
     """The operator's bound on the task's warning and grace period together; 0: none."""
+    warning_ms: int = 0
+    """With WARN_FIRST: the most time that the gang's evicted rank can have for acting on its warning."""
 
 
 class AcknowledgeUpdate(Message, frozen=True):

@@ -315,7 +315,7 @@ class AgentFailures(TermPart):
             number = self.cluster.last_number
             ctx.send(entry.address, ReconcileTasks(self.term.number, tuple(tasks), tuple(executors), number))
         for framework_id, task_id, grace_ms in due_kills(entry):
-            ctx.send(entry.address, kill_message(self, framework_id, task_id, grace_ms))
+            ctx.send(entry.address, kill_message(ctx, self, framework_id, task_id, grace_ms))
 
     def ping_now(self, ctx: Context, entry: AgentEntry) -> None:
         """Ask a connected agent for a Pong out of turn. A missing answer is not held against the agent."""

@@ -622,7 +622,7 @@ class Agents(TermPart):
             if framework is None or task_id not in framework.tasks:
                 del entry.kills[framework_id, task_id]  # it was remembered in case the agent had such a task
             else:
-                ctx.send(sender, kill_message(self, framework_id, task_id, grace_ms))
+                ctx.send(sender, kill_message(ctx, self, framework_id, task_id, grace_ms))
 
     def _note_return(self, ctx: Context, entry: AgentEntry) -> None:
         if entry.returns or (entry.registered and not entry.connected):

@@ -128,6 +128,22 @@ def test_all_ranks_are_warned_together(stop: str) -> None:
 
 
 @pytest.mark.parametrize(
+    ("stop", "to_stop_s"),
+    [(Bench.drain, 30), (STOPS["reboot"], 30), (lambda bench: bench.drain(deadline_ms=100_000), 100)],
+)
+def test_the_other_ranks_hold_their_hosts_no_longer_than_the_evicted_rank(
+    stop: Callable[[Bench], None], to_stop_s: int
+) -> None:
+    bench = Bench(DEAF, WARNED | {"gang": True, "instances": 2})
+
+    stop(bench)
+    bench.sim.run(400)
+
+    ended_s = [rank.end_s - bench.warnings_s[0] for rank in bench.sim.ledger()[:2]]
+    assert ended_s == pytest.approx([to_stop_s + 30] * 2, abs=1.1)
+
+
+@pytest.mark.parametrize(
     ("first", "signal"),
     [(SAVES, "TERM"), (Run(duration_us=None, term_status=1), "TERM"), (SAVES, "USR1")],
     ids=["exits with 0", "exits with 1", "is killed by the warning"],

@@ -139,6 +139,12 @@ def test_what_the_launcher_cannot_or_must_not_do_is_left_to_the_node(run: Run) -
     ]
 
 
+def test_a_signal_without_a_time_limit_is_not_ignored_in_silence(run: Run) -> None:
+    (line,) = run("sbatch -Q -W --signal=USR1@60 --wrap true 2>&1")
+
+    assert line.startswith("sbatch: warning: ignoring --signal, also before a preemption")
+
+
 def test_a_request_for_mail_warns_that_there_is_no_program(run: Run) -> None:
     (line,) = run("sbatch -Q -W --mail-type=END --wrap true 2>&1")
 

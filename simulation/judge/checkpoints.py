@@ -8,7 +8,7 @@ from .facts import Facts
 from .files import TaskSection, seconds
 from .outages import RECOVERY_S
 from .promises import Breach, Promise
-from .record import JobTrace, Process, Trouble, TroubleKind
+from .record import CheckpointSite, JobTrace, Process, Trouble, TroubleKind
 
 
 def check_checkpoints(facts: Facts) -> Iterator[Breach]:
@@ -26,44 +26,70 @@ def check_checkpoints(facts: Facts) -> Iterator[Breach]:
 
 
 def _lacks(group: TaskSection, process: Process, earlier: Process) -> bool:
-    if earlier.start_s >= process.start_s or _attempt_of(group, earlier) >= _attempt_of(group, process):
+    is_earlier = _attempt_of(group, earlier.task_id) < _attempt_of(group, process.task_id)
+    if earlier.start_s >= process.start_s or not is_earlier:
         return False
     is_of_line = group.gang or earlier.index == process.index
     return is_of_line and process.inherited.get((earlier.job_id, earlier.task_id), 0) < earlier.end_s
 
 
-def _attempt_of(group: TaskSection, process: Process) -> int:
+def _attempt_of(group: TaskSection, task_id: str) -> int:
     """A task's id is GROUP.INDEX, and from the second attempt on GROUP.INDEX.ATTEMPT."""
-    return int(process.task_id.removeprefix(f"{group.name}.").partition(".")[2] or 0)
+    return int(task_id.removeprefix(f"{group.name}.").partition(".")[2] or 0)
 
 
-def _absences(facts: Facts, job: JobTrace, to_s: float) -> Iterator[Trouble]:
-    """The absences of hosts that could have got a checkpoint of the job before they went, by a launch or a drain."""
+def _is_of_line(group: TaskSection, index: int, task_id: str) -> bool:
+    return f"{task_id}.".startswith(f"{group.name}." if group.gang else f"{group.name}.{index}.")
+
+
+def _holders(facts: Facts, job: JobTrace, group: TaskSection, index: int, from_s: float, to_s: float) -> set[str]:
+    """Return the hosts that may have the instance's newest checkpoint at some time in between."""
+    processes = [process for process in facts.of_group(job, group) if _is_of_line(group, index, process.task_id)]
+    started = [_attempt_of(group, process.task_id) for process in processes if process.start_s <= from_s]
+    runs = (CheckpointSite(process.job_id, process.task_id, process.host, process.start_s) for process in processes)
+
+    holders = set()
+    for site in (*runs, *facts.record.checkpoint_sites):
+        if site.time_s > to_s or not _is_of_line(group, index, site.task_id):
+            continue
+        if site.job_id in job.ids:
+            is_newest = _attempt_of(group, site.task_id) >= max(started, default=0)
+        else:
+            is_newest = job.inherits_checkpoints and not started
+        if is_newest:
+            holders.add(site.host)
+    return holders
+
+
+def _absences(facts: Facts, hosts: set[str], to_s: float) -> Iterator[Trouble]:
     for trouble in facts.record.troubles:
-        is_absence = trouble.kind in (TroubleKind.AWAY, TroubleKind.LOSS)
-        if is_absence and trouble.start_s <= to_s and (job.is_rerun or job.submitted_s <= trouble.end_s):
+        if trouble.kind in (TroubleKind.AWAY, TroubleKind.LOSS) and trouble.host in hosts and trouble.start_s <= to_s:
             yield trouble
 
 
-def may_await_checkpoint(facts: Facts, job: JobTrace, group: TaskSection, from_s: float, to_s: float) -> bool:
-    """Whether Exemption.AWAITS_CHECKPOINT may hold for the group at some time in between."""
-    return bool(group.checkpoint) and any(from_s <= away.end_s + RECOVERY_S for away in _absences(facts, job, to_s))
+def may_await_checkpoint(
+    facts: Facts, job: JobTrace, group: TaskSection, index: int, from_s: float, to_s: float
+) -> bool:
+    """Whether Exemption.AWAITS_CHECKPOINT may hold for the instance at some time in between."""
+    holders = _holders(facts, job, group, index, from_s, to_s)
+    return any(from_s <= away.end_s + RECOVERY_S for away in _absences(facts, holders, to_s))
 
 
 def _is_own_rerun(facts: Facts, job: JobTrace) -> bool:
     return any(other is not job and (other.user, other.name) == (job.user, job.name) for other in facts.record.jobs)
 
 
-def may_have_lost_checkpoint(facts: Facts, job: JobTrace, group: TaskSection, time_s: float) -> bool:
-    """Whether Exemption.CHECKPOINT_IS_LOST may hold for the group by then."""
-    if not group.checkpoint:
-        return False
+def may_have_lost_checkpoint(facts: Facts, job: JobTrace, group: TaskSection, index: int, time_s: float) -> bool:
+    """Whether Exemption.CHECKPOINT_IS_LOST may hold for the instance by then."""
     if job.inherits_checkpoints and not _is_own_rerun(facts, job):
         return True
-    if any(host.gone_s <= time_s for host in facts.hosts.values()):
+
+    holders = _holders(facts, job, group, index, time_s, time_s)
+    if any(facts.hosts[name].gone_s <= time_s for name in holders):
         return True
-    if any(cordon.is_removal and cordon.sent_s <= time_s for cordon in facts.record.cordons):
+    if any(cordon.is_removal and cordon.host in holders and cordon.sent_s <= time_s for cordon in facts.record.cordons):
         return True
 
-    away_s = sum(min(away.end_s + RECOVERY_S, time_s) - away.start_s for away in _absences(facts, job, time_s))
+    absences = (away for away in _absences(facts, holders, time_s) if away.end_s + RECOVERY_S >= job.submitted_s)
+    away_s = sum(min(away.end_s + RECOVERY_S, time_s) - away.start_s for away in absences)
     return away_s >= seconds(group.checkpoint_wait)

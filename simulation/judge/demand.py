@@ -74,8 +74,9 @@ def possible_failures(facts: Facts, job: JobTrace, time_s: float, besides: Proce
     """Yield the instances that may have been refused, or have failed by the ledger, in any order."""
     yield from _possible_refusals(facts, job)
     for group in job.file.task if isinstance(job.file, BatchFile) else ():
-        if may_have_lost_checkpoint(facts, job, group, time_s):
-            yield from (Instance(job, group.name, index) for index in group.chosen)
+        for index in group.chosen if group.checkpoint else ():
+            if may_have_lost_checkpoint(facts, job, group, index, time_s):
+                yield Instance(job, group.name, index)
     for instance in {facts.instance_of[process] for process in facts.of_job[job] if not process.has_succeeded}:
         (group, *_) = facts.groups(job, instance.group, 0, 0)
         peers = facts.of_group(job, group) if group.gang else facts.attempts[instance]
@@ -128,8 +129,9 @@ def _sure_of_batch(facts: Facts, job: JobTrace, file: BatchFile, from_s: float, 
         waiting = _free_to_start(facts, job, file, group, from_s) - done - running
         is_throttled = 0 < group.max_running <= len(running) or (group.gang and bool(running))
         is_foreseeable = group.is_foreseeable and all(service.is_foreseeable for service in file.service)
-        is_parked = may_await_checkpoint(facts, job, group, from_s, to_s)
-        if waiting and is_foreseeable and not (is_throttled or is_parked):
+        if group.checkpoint:
+            waiting = {index for index in waiting if not may_await_checkpoint(facts, job, group, index, from_s, to_s)}
+        if waiting and is_foreseeable and not is_throttled:
             yield _request_of(job, file, group)._replace(host=host_of_mounts(facts, job, group, from_s))
 
 

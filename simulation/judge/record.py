@@ -266,6 +266,15 @@ class VolumeCopy(msgspec.Struct, frozen=True):
     start_s: float
 
 
+class CheckpointSite(msgspec.Struct, frozen=True):
+    """From `time_s` on, a host may have a task's checkpoint: the task was launched there, or its files have arrived."""
+
+    job_id: str
+    task_id: str
+    host: str
+    time_s: float
+
+
 class QuotaOrder(Order, kw_only=True, eq=False):
     """`quota set`."""
 
@@ -411,6 +420,7 @@ class Record(msgspec.Struct, kw_only=True):
     cordons: list[Cordon] = []
     moves: list[MoveOrder] = []
     volume_copies: list[VolumeCopy] = []
+    checkpoint_sites: list[CheckpointSite] = []
     quotas: list[QuotaOrder] = []
     time_limits: list[TimeLimitOrder] = []
     secrets: list[SecretOrder] = []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -14,6 +15,7 @@ from ...protocol.messages.checkpoints import ROLE as CHECKPOINTS
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.exec_sessions import OpenAttachment, OpenForward, SpawnExec
 from ...protocol.messages.scheduler import ArrayFinished, Update
+from ...protocol.messages.values import Task
 from ...protocol.ownership import DRAIN, PREEMPTION, VOLUME_MOVE
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
@@ -21,7 +23,7 @@ from ...runtime.removal_text import removal_error
 from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
 from ..judge.files import names_service
-from ..judge.record import NEVER, EndedBy, FileLoss, ImageWait, Process, Span
+from ..judge.record import NEVER, CheckpointSite, EndedBy, FileLoss, ImageWait, Process, Span
 from ..world.containers import FakeContainer
 from ..world.pulls import FakeWait
 from ..world.schedule import START_US
@@ -72,22 +74,35 @@ class Ledger:
         self._address_waits: list[Process] = []
         sim.world.listen(RunTasks, self._note_address_waits)
 
-    def _note_address_waits(self, sender: str, message: Message) -> None:
-        assert isinstance(message, RunTasks)
-        tasks = [task for task in message.tasks if task.command and any(map(names_service, task.command.env.values()))]
+        self._checkpoint_sites: list[CheckpointSite] = []
+        sim.world.listen(RunTasks, self._note_checkpoint_sites)
+
+    def _with_hosts(self, sender: str, message: RunTasks, tasks: list[Task]) -> Iterator[tuple[Task, SimAgent]]:
+        """Yield these tasks of a leader's message, each with its host. A listener is not told where a message goes."""
         leader = self._sim.leading() if tasks and self._sim.is_master(sender) else None
         framework = leader.cluster.frameworks.get(message.framework_id) if leader else None
         if framework is None:
             return
 
-        span = Span(self._sim.now_s, self._sim.now_s + ADDRESS_WAIT_S)
         for task in tasks:
-            entry = framework.tasks.get(task.task_id)  # a listener is not told where the message goes
+            entry = framework.tasks.get(task.task_id)
             for agent in self._sim.agents:
                 if entry is not None and agent.agent_id == entry.agent_id:
-                    self._address_waits.append(
-                        _stand_in(message.framework_id, task.task_id, agent, task.resources, span)
-                    )
+                    yield task, agent
+
+    def _note_address_waits(self, sender: str, message: Message) -> None:
+        assert isinstance(message, RunTasks)
+        tasks = [task for task in message.tasks if task.command and any(map(names_service, task.command.env.values()))]
+        span = Span(self._sim.now_s, self._sim.now_s + ADDRESS_WAIT_S)
+        for task, agent in self._with_hosts(sender, message, tasks):
+            self._address_waits.append(_stand_in(message.framework_id, task.task_id, agent, task.resources, span))
+
+    def _note_checkpoint_sites(self, sender: str, message: Message) -> None:
+        assert isinstance(message, RunTasks)
+        tasks = [task for task in message.tasks if task.command and task.command.checkpoint]
+        for task, agent in self._with_hosts(sender, message, tasks):
+            site = CheckpointSite(message.framework_id, task.task_id, agent.name, self._sim.now_s)
+            self._checkpoint_sites.append(site)
 
     def _note_finished(self, _host: str, message: Message) -> None:
         now_us = self._sim.world.now_us
@@ -120,6 +135,15 @@ class Ledger:
     def read_image_waits(self) -> list[ImageWait]:
         """Return the waits for pulls up to now."""
         return [self._image_wait_of(wait) for agent in self._sim.agents for wait in agent.survivors.images.waits]
+
+    def read_checkpoint_sites(self) -> list[CheckpointSite]:
+        """Return `Record.checkpoint_sites`."""
+        copies = [
+            CheckpointSite(job_id, task_id, agent.name, seconds_of(time_us))
+            for agent in self._sim.agents
+            for (job_id, task_id), time_us in agent.checkpoints.arrived_us.items()
+        ]
+        return self._checkpoint_sites + copies
 
     def read_held_rooms(self, processes: list[Process]) -> list[Process]:
         """Return `Record.held_rooms`, given what `read` has returned."""

@@ -62,6 +62,7 @@ class Recorder:
             end_s=sim.now_s,
             processes=processes,
             held_rooms=self.ledger.read_held_rooms(processes),
+            checkpoint_sites=self.ledger.read_checkpoint_sites(),
             image_waits=self.ledger.read_image_waits(),
             hosts=[self._host_of(agent) for agent in sim.agents],
             guests=sim.guests,

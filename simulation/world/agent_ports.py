@@ -255,7 +255,9 @@ class FakeTransfers(AnsweringPort):
                 source = self._checkpoints_of(host).contents.get(
                     msgspec.structs.replace(directory, version=version), {}
                 )
-                self._checkpoints_of(self._host).add(directory, [source], began_us)
+                own = self._checkpoints_of(self._host)
+                own.add(directory, [source], began_us)
+                own.arrived_us = dict.fromkeys(source, began_us) | own.arrived_us
             else:
                 self._arrivals.append(Arrival(original, directory.version, began_us))
         return TransferReport(move_id, key="key", is_ready=True, digest=order.peer.digest)

@@ -21,6 +21,8 @@ class FakeCheckpoints:
         self.contents: dict[VolumeDirectory, Contents] = {}
         self.found: dict[str, Contents] = {}
         """What each container has found at its start."""
+        self.arrived_us: dict[tuple[str, str], int] = {}
+        """A job's id and a task's id -> when the first copy of that task's files to this machine began."""
 
     def note_start(self, launch: LaunchContainer) -> None:
         for volume in launch.volumes:

@@ -12,6 +12,8 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol import instructions
+from mesos_actor.simulation.judge.checkpoints import may_await_checkpoint, may_have_lost_checkpoint
+from mesos_actor.simulation.judge.facts import Facts
 from mesos_actor.simulation.judge.promises import Exemption, Promise
 from mesos_actor.simulation.judge.record import (
     NEVER,
@@ -410,3 +412,16 @@ def test_the_page_lists_every_promise() -> None:
     listed = re.findall(r"^\| `([a-z-]+)` \|", PAGE.read_text(), re.MULTILINE)
 
     assert listed == list(Promise)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_holder", [False, True])
+def test_only_the_absence_of_a_host_with_its_checkpoint_excuses_an_instance(*, is_holder: bool) -> None:
+    record = training_day()
+    (host,) = record.hosts
+    away = Trouble(TroubleKind.AWAY, host.name if is_holder else "other", 1)
+    facts = Facts(replace(record, end_s=100_000, hosts=[host, replace(host, name="other")], troubles=[away]))
+    ((job, file),) = facts.batches
+
+    assert may_await_checkpoint(facts, job, file.task[0], 0, 30, 40) == is_holder
+    assert may_have_lost_checkpoint(facts, job, file.task[0], 0, 100_000) == is_holder

@@ -19,6 +19,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.checkpoint_launches import ADD_STEP, check_attempts_share_the_folder
 from tests.isolation.privacy.colleagues import check_colleagues_are_apart
 from tests.isolation.privacy.privacy_bench import Bench
 
@@ -69,4 +70,18 @@ def test_a_task_finds_nothing_of_a_colleagues_task() -> None:
         finally:
             bench.close()
             shutil.rmtree((bench.work_dir / "secrets").resolve())
+        tree.rmdir()
+
+
+def test_a_private_task_goes_on_in_its_checkpoint_folder() -> None:
+    with tempfile.TemporaryDirectory(dir="/run") as top:  # other users cannot enter pytest's directories
+        Path(top).chmod(0o711)
+        bench = CgroupBench(Path(top))
+        tree = Path("/sys/fs/cgroup") / tree_name(bench.work_dir)
+        try:
+            check_attempts_share_the_folder(bench, Command((ADD_STEP,), shell=True, user="nobody"))
+            bench.send(RecoverContainers(()))
+            bench.until(lambda: not any(path.is_dir() for path in tree.iterdir()), "no cgroup is left")
+        finally:
+            bench.close()
         tree.rmdir()

@@ -37,6 +37,7 @@ from mesos_actor.protocol.messages.values import (
 )
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import FRAMEWORK, RealBench, launch
+from tests.isolation.checkpoint_launches import ADD_STEP, check_attempts_share_the_folder
 from tests.isolation.confinement.needs import BUSYBOX, NEEDS_IMAGES
 from tests.isolation.exec_sessions.port_bench import DESCRIBE, RunningTask
 from tests.isolation.images.image_files import archive, link, member, write_layout
@@ -285,3 +286,8 @@ def test_the_command_as_process_1_logs_is_entered_and_stops(team: TeamBench, sto
     assert task.run("ls /proc/1/fd") == ("0\n1\n2\n", 0)
     team.send(KillContainer(task.launch.container_id, 600_000))
     assert team.expect(ContainerExited, task.launch.container_id).exit_status == 7
+
+
+@pytest.mark.parametrize("starts_as", ["root", "app"])
+def test_each_user_of_an_image_can_go_on_in_its_checkpoint_folder(team: TeamBench, starts_as: str) -> None:
+    check_attempts_share_the_folder(team, team.command(ADD_STEP, starts_as))

@@ -37,6 +37,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretUse, TaskLimits, Uri, Volume
 from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.checkpoint_launches import with_checkpoint
 from tests.isolation.conformance import *  # noqa: F403 - the same promises, kept by this one too
 from tests.isolation.docker.pretended_engine import PretendedContainer, PretendedEngine
 
@@ -501,3 +502,9 @@ def test_a_refused_login_takes_no_image_of_the_operator_away(
     bench.expect(ContainerFailed, A)
     bench.send(make_launch(B, Command(("true",))))
     bench.expect(ContainerExited, B)
+
+
+def test_a_checkpoint_is_refused_by_name(bench: Any, make_launch: MakeLaunch) -> None:
+    bench.send(with_checkpoint(make_launch(A, Command(("ignores-term",)))))
+
+    assert bench.expect(ContainerFailed, A).text.startswith("checkpoint: Docker Engine cannot apply it")

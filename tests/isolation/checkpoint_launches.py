@@ -1,0 +1,34 @@
+"""Launches with a checkpoint folder, as an agent makes them."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from mesos_actor.isolation.pipeline.volumes import directory_of as path_of
+from mesos_actor.isolation.sandbox import read_piece
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.checkpoints import directory_of
+from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
+from mesos_actor.protocol.messages.operations import BoundVolume
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.messages.values.commands import Checkpoint
+from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.benches import FRAMEWORK, RealBench
+
+FOLDER = BoundVolume(directory_of("key"), "out")
+ADD_STEP = 'cd "$MESOS_SANDBOX" && echo step >>out/steps'
+
+
+def with_checkpoint(launch: LaunchContainer) -> LaunchContainer:
+    command = replace(launch.command, checkpoint=Checkpoint(FOLDER.path, "line", 1))
+    return replace(launch, command=command, volumes=(FOLDER,))
+
+
+def check_attempts_share_the_folder(bench: RealBench, command: Command) -> None:
+    """Run a team's `command`, whose script is ADD_STEP, twice. Then read the folder as `--output-file` does."""
+    path_of(bench.work_dir, FOLDER.directory).mkdir(mode=0o700, parents=True)
+    for name in map(ContainerId, ("first", "second")):
+        bench.send(with_checkpoint(LaunchContainer(name, FRAMEWORK, command, Resources.of(mem=200), private=True)))
+        assert bench.expect(ContainerExited, name).exit_status == 0, (bench.sandbox(name) / "stderr").read_text()
+
+    assert read_piece(str(bench.sandbox("second")), "out/steps", 0, 100).data == b"step\nstep\n"

@@ -46,14 +46,14 @@ Running tasks do not notice the restart. If the whole host has crashed, they end
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from itertools import chain
 from typing import Protocol
 
 from msgspec.structs import replace
 
-from ..protocol.ids import Address, ContainerId, Node, address
+from ..protocol.ids import Address, ContainerId, FrameworkId, Node, address
 from ..protocol.job_keys import LIMITED_PRINCIPAL
 from ..protocol.known_masters import KnownMasters
 from ..protocol.location import copied
@@ -140,7 +140,7 @@ class ResultKeeper(Protocol):
     which of these no user has fetched either."""
 
     def unsaved(self) -> Collection[ContainerId]: ...
-    def unfetched(self) -> Iterable[ContainerId]: ...
+    def unfetched(self) -> Mapping[ContainerId, FrameworkId]: ...
 
 
 class Agent(Actor):
@@ -172,7 +172,9 @@ class Agent(Actor):
         self.conditions = Conditions(self._report_conditions)
         sizes = VolumeSizes(settings, self.workload, self._report_conditions)
         self.resources = AgentResources(settings, self.registration, self.workload, self.conditions, sizes, self._parts)
-        self.checkpoints = Checkpoints(settings, self.registration, self.workload, self.conditions)
+        self.checkpoints = Checkpoints(
+            settings, self.registration, self.workload, self.conditions, self._unfetched_jobs
+        )
         self.syncs = FileSyncs(settings.boot_id, self.registration, self.resources, self.conditions)
         self.gpu_use = GpuUse(settings, self.registration, self.streams, self.workload)
         self.requests = ClientRequests(self.workload, self.gpu_use, settings.gc_delay_ms)
@@ -622,6 +624,9 @@ class Agent(Actor):
     def has_unsaved_files(self) -> bool:
         """Whether a removal without a drain would lose output files or checkpoints."""
         return bool(self.unsaved_results) or self.checkpoints.has_unfinished
+
+    def _unfetched_jobs(self) -> set[FrameworkId]:
+        return set() if self._keeper is None else set(self._keeper.unfetched().values())
 
     def _unfetched_results(self) -> tuple[ContainerId, ...]:
         return () if self._keeper is None else tuple(self._keeper.unfetched())

@@ -8,12 +8,12 @@ it is on disk. Held launches and copies are only in memory: a restarted agent dr
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, AgentId, ContainerId, local
+from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, local
 from ...protocol.messages.base import Record
 from ...protocol.messages.checkpoints import (
     LIVE,
@@ -67,7 +67,8 @@ BUSY_US = SECOND_US
 IDLE_US = 10 * SECOND_US
 """The intervals of reports while something waits for the leader, and otherwise."""
 FULL_DISK_US = 60 * SECOND_US
-"""When a disk has stayed full for this long, the checkpoints of ended jobs go early, oldest first."""
+"""When a disk has stayed full for this long, the checkpoints of ended jobs go early, oldest first. Those
+of jobs with unfetched output files stay."""
 MAX_PARTS = 1_000
 """Of one user on one agent, since each report lists all parts. Beyond that, those of the user's ended jobs go early."""
 
@@ -85,8 +86,15 @@ class Checkpoints:
     """The folders of this agent."""
 
     def __init__(
-        self, settings: AgentSettings, registration: Registration, workload: Workload, conditions: Conditions
+        self,
+        settings: AgentSettings,
+        registration: Registration,
+        workload: Workload,
+        conditions: Conditions,
+        unfetched_jobs: Callable[[], Collection[FrameworkId]],
     ) -> None:
+        """`unfetched_jobs` returns the jobs with output files on this host that nobody has fetched."""
+        self._unfetched_jobs = unfetched_jobs
         self.kept_ms = settings.gc_delay_ms
         self.evacuation: str | None = None
         """The leader's last word on a drain, as in CheckpointSteps."""
@@ -251,7 +259,7 @@ class Checkpoints:
                 return
         self._merging[key] = request
         sources = tuple(directory_of(key, version) for version in versions if version != LIVE)
-        ctx.send(VOLUMES, MergeDirectories(directory_of(key), sources))
+        ctx.send(VOLUMES, MergeDirectories(directory_of(key), sources, has_peers=request.checkpoint.host_count > 1))
 
     @handles(DirectoriesMerged, sender=Sender.PORT)
     def on_merged(self, ctx: Context, _sender: Address, message: DirectoriesMerged) -> None:
@@ -382,11 +390,14 @@ class Checkpoints:
         full = (condition for condition in self._conditions.all if condition.kind == "disk-full")
         stays_full = any(ctx.now_us >= condition.since_us + FULL_DISK_US for condition in full)
         is_deleting = any(record.scratch for record in self._records.values())
-        if is_deleting or not stays_full:
-            counts = Counter(part.writer.principal for part in self._parts())
-            unneeded = [part for part in unneeded if counts[part.writer.principal] > MAX_PARTS]
-        if unneeded:
-            oldest = min(unneeded, key=lambda part: part.released_us)
+        counts = Counter(part.writer.principal for part in self._parts())
+        early = [part for part in unneeded if counts[part.writer.principal] > MAX_PARTS]
+        needs_room = stays_full and not is_deleting
+        unfetched = self._unfetched_jobs() if early or needs_room else ()
+        if needs_room:  # the folder may hold a finished model, and something else may have filled the disk
+            early += (part for part in unneeded if part.writer.framework_id not in unfetched)
+        if early:
+            oldest = min(early, key=lambda part: (part.writer.framework_id in unfetched, part.released_us))
             ctx.warn("checkpoint_removed_early", framework=oldest.writer.framework_id, task=oldest.writer.task_id)
             self._add_scratch(ctx, oldest.key, oldest.version)
 

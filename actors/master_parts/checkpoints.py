@@ -323,10 +323,8 @@ class Checkpoints(TermPart):
 
         finding = self._find(launch.key, checkpoint, launch.writer)
         problem = finding.problem
-        if len(launches) < checkpoint.host_count:
-            handover.since_us = (
-                ctx.now_us
-            )  # other ranks have init steps, and the gang's `start_timeout` bounds the wait
+        if len(launches) < checkpoint.host_count:  # other ranks have init steps; `start_timeout` bounds that wait
+            handover.since_us = ctx.now_us
         elif silent:
             problem = "a host that is needed for its checkpoint does not answer"
         elif found and found[0].part.number >= checkpoint.number:
@@ -335,6 +333,8 @@ class Checkpoints(TermPart):
             handover.error = "its checkpoint belongs to another Unix user"
         elif finding.is_final:
             handover.error = problem
+        elif not (found or problem or self._may_begin(checkpoint.line, launch.writer)):
+            handover.error = "its checkpoint belongs to another user"
         elif not problem:
             handover.copies = {
                 target: [
@@ -344,6 +344,12 @@ class Checkpoints(TermPart):
             }
         if problem and ctx.now_us > handover.since_us + PATIENCE_US:
             handover.error = problem
+
+    def _may_begin(self, line: str, heir: Writer) -> bool:
+        """Whether `heir` may write the first part of a line. A stranger's part would block the line's own job."""
+        job_id = FrameworkId(line.partition("/")[0])
+        job = self.cluster.frameworks.get(job_id) or self.cluster.removed.get(job_id)
+        return job is None or may_inherit(heir, Writer(job_id, TaskId(""), job.info.principal, ""))
 
     def _is_answer_due(self, agent_id: AgentId, handover: _Handover) -> bool:
         report = self._report_of(agent_id)

@@ -221,8 +221,8 @@ class Saver(ResultKeeper):
     def unsaved(self) -> Collection[ContainerId]:
         return self._unsaved
 
-    def unfetched(self) -> Iterator[ContainerId]:
-        return (name for name, sandbox in self._unsaved.items() if not sandbox.is_fetched)
+    def unfetched(self) -> dict[ContainerId, FrameworkId]:
+        return {name: sandbox.framework_id for name, sandbox in self._unsaved.items() if not sandbox.is_fetched}
 
     def _due_files(self) -> Iterator[Sandbox]:
         return (sandbox for name, sandbox in self._unsaved.items() if name not in self._problems)

@@ -14,19 +14,27 @@ from pathlib import Path
 
 from ..inside import closed_after, remove_all
 from ..transfer.records import MAX_DEPTH
+from .deletions import LIST_NAME, apply_deletions, find_deletions, write_list
 from .sync import sync_tree
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-def merge_directories(target: Path, sources: Sequence[Path]) -> None:
+def merge_directories(target: Path, sources: Sequence[Path], *, has_peers: bool = False) -> None:
     """Add the entries of `sources` to `target`, and write that to disk. Of two entries with one name, the newer stays,
-    unless both are directories. After an interruption, the merge can be repeated. Raises OSError."""
-    for source in sources:
-        with closed_after(os.open(source, _DIRECTORY)) as above, closed_after(os.open(target, _DIRECTORY)) as into:
-            _merge(above, into, is_new=not os.listdir(into), depth=0)  # noqa: PTH208 - a descriptor
-    if sources:
-        sync_tree(target, changed_since_s=0)
+    unless both are directories. `has_peers` is as in MergeDirectories. After an interruption, the merge can be
+    repeated. Raises OSError."""
+    with closed_after(os.open(target, _DIRECTORY)) as into:
+        deletions = find_deletions(into) if sources else set()
+        for source in sources:
+            with closed_after(os.open(source, _DIRECTORY)) as above:
+                deletions |= find_deletions(above)
+                _merge(above, into, is_new=not os.listdir(into), depth=0)  # noqa: PTH208 - a descriptor
+        apply_deletions(into, deletions)
+
+        if sources or has_peers:
+            sync_tree(target, changed_since_s=0)
+        write_list(into, is_wanted=has_peers)  # only now, or a file that a power cut has taken would count as deleted
 
 
 def _merge(source: int, target: int, *, is_new: bool, depth: int) -> None:
@@ -36,7 +44,8 @@ def _merge(source: int, target: int, *, is_new: bool, depth: int) -> None:
     modified_ns = about.st_mtime_ns if is_new else max(about.st_mtime_ns, os.fstat(target).st_mtime_ns)
 
     for name in os.listdir(source):
-        _merge_entry(source, target, name, depth)
+        if depth or name != LIST_NAME:
+            _merge_entry(source, target, name, depth)
 
     if is_new:
         os.fchown(target, about.st_uid, about.st_gid)

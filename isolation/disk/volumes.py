@@ -86,7 +86,7 @@ class VolumesPort:
 
         try:
             sources = [directory_of(self._work_dir, source) for source in request.sources]
-            merge_directories(directory_of(self._work_dir, request.target), sources)
+            merge_directories(directory_of(self._work_dir, request.target), sources, has_peers=request.has_peers)
         except (InvalidInput, OSError) as failure:
             return DirectoriesMerged(request.target, str(failure))
         return DirectoriesMerged(request.target)

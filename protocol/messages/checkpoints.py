@@ -124,6 +124,8 @@ class MergeDirectories(Message, frozen=True):
 
     target: VolumeDirectory
     sources: tuple[VolumeDirectory, ...]
+    has_peers: bool = False
+    """Whether other hosts start from the same files. The next merge then drops what any of these hosts has deleted."""
 
 
 class DirectoriesMerged(Message, frozen=True):

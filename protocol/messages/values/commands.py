@@ -131,7 +131,7 @@ class Checkpoint(Value, frozen=True):
     path: Id[str]
     """The folder's name."""
     line: Id[str]
-    """The same for all attempts that inherit from one another."""
+    """The same for all attempts that inherit from one another. It begins with the id of the first job and a slash."""
     number: int
     """Higher than that of each earlier attempt, and the same for all ranks of a gang."""
     expected: Few[ExpectedPart] = ()

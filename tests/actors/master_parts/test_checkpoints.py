@@ -7,10 +7,13 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.agent_parts import checkpoints
 from mesos_actor.features.jobs.batch.checkpoints import SOURCE_LABEL, key_of
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.checkpoints import ROLE
+from mesos_actor.protocol.messages.checkpoints import key_of as line_key
 from mesos_actor.protocol.messages.clients import MarkAgentGone
+from mesos_actor.protocol.messages.operations import RunTransfer, TransferReport
 from mesos_actor.protocol.messages.records import USER_KEY
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.simulation.cluster.agents import SimAgent
@@ -256,3 +259,63 @@ def test_a_checkpoint_outlasts_sandboxes_until_its_job_has_ended() -> None:
     assert folders(agent) == ["live"]
     sim.run(600)
     assert folders(agent) == []
+
+
+def test_a_full_disk_takes_only_the_folders_that_no_job_and_no_user_waits_for() -> None:
+    sim, held = train(hosts=1)
+    instruct(sim, held, "update", hold=True)
+    instruct(sim, held, "requeue", tasks=["t.0"])
+    saving = spec(command=["sleep", "1"], output_files=["out=/tmp/model"]) | {"output_marker": "marker"}
+    unfetched = submit(sim, "batch", saving)
+    plain = submit(sim, "batch", spec(command=["sleep", "1"]))
+    assert outcome(sim, unfetched) == outcome(sim, plain) == "finished"
+
+    first_host(sim).host.fill_disk(True)
+    sim.run(300)
+
+    keys = {directory.volume_id for directory in first_host(sim).volumes}
+    assert keys == {line_key("*", f"{job}/t/0") for job in (held, unfetched)}
+
+
+def test_a_host_with_too_many_folders_of_a_user_is_passed_over_until_their_job_has_ended(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(checkpoints, "MAX_PARTS", 2)
+    sim = cluster(2, resources="cpus:4;mem:1024")
+    sim.run(3)
+    four = spec(command=["sleep", "1"], instances=4, max_running=1, placement="pack")
+
+    for _ in range(2):
+        assert outcome(sim, submit(sim, "batch", four)) == "finished"
+        sim.run(60)
+        assert [len(folders(agent)) for agent in sim.agents] == [2, 2]
+
+
+def test_a_colleague_cannot_block_a_waiting_job_by_writing_under_its_checkpoints_name() -> None:
+    sim = cluster(2, resources="cpus:4;mem:1024")
+    job = submit(sim, "batch", spec(command=["sleep", "1"]) | {"hold": True})
+    lineage = f'{{"line": "{job}/t/0", "number": {1 << 60}}}'.encode()
+
+    assert "belongs to another user" in outcome(
+        sim, submit(sim, "batch", spec(command=["sleep", "1"]), "bob", padding={USER_KEY + key_of(("t", 0)): lineage})
+    )
+    instruct(sim, job, "update", hold=False)
+
+    assert outcome(sim, job) == "finished"
+
+
+def test_a_host_without_room_for_the_copy_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, _ = train(hosts=3)
+    receive = FakeTransfers._receive
+    refusing: list[FakeTransfers] = []
+
+    def refuse_on_one_host(port: FakeTransfers, order: RunTransfer) -> TransferReport:
+        refusing.append(port)
+        if port is refusing[0]:
+            return TransferReport(order.move.move_id, error="its disk lacks the space")
+        return receive(port, order)
+
+    monkeypatch.setattr(FakeTransfers, "_receive", refuse_on_one_host)
+    drain_first_host(sim)
+
+    assert has_all_of(await_start(sim), sim.ledger()[0])

@@ -47,6 +47,20 @@ def test_after_a_drain_each_rank_finds_the_files_of_all_ranks(cluster: Cluster, 
     assert lines_of(seen)[2:] == ["finds out/shard0:1000 out/shard1:1000"] * 2
 
 
+def test_what_one_rank_has_rotated_away_does_not_come_back_from_another_host(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.start_agent("h2")
+    seen = tmp_path / "seen"
+    line = (
+        f"run=${{MESOS_ACTOR_RESTART_COUNT:-0}}; test $run = 2 && {{ echo out/*/* >>{seen}; exit 0; }}; "
+        "test $RANK = 0 || exec sleep 600; rm -rf out/step*; mkdir out/step$run; echo >out/step$run/model; exit 75"
+    )
+    options = ("--gang", "--instances", "2", "--constraint", "hostname:UNIQUE", "--requeues", "2")
+
+    cluster.ok("wait", cluster.submit(*options, "--checkpoint", "out", "--shell", "--", line))
+
+    assert lines_of(seen) == ["out/step1/model"] * 2
+
+
 def test_a_rerun_inherits_the_folder_unless_it_starts_from_scratch(cluster: Cluster, tmp_path: Path) -> None:
     seen = tmp_path / "seen"
     job = cluster.submit("--checkpoint", "out", "--shell", "--", COUNT.format(seen=seen) + "exit 1")

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import shutil
 from pathlib import Path
 
 import pytest
 
 from mesos_actor.isolation.checkpoint_links import CheckpointLink, write_link
+from mesos_actor.isolation.disk.deletions import LIST_NAME
 from mesos_actor.isolation.disk.merging import merge_directories
 from mesos_actor.isolation.sandbox import ReadError, list_directory, read_piece
 
@@ -49,6 +51,54 @@ def test_a_link_is_data_and_leads_the_merge_nowhere(tmp_path: Path, link_s: int,
     assert [path.name for path in outside.iterdir()] == ["marker"]
     assert (outside / "marker").stat().st_nlink == 1
     assert (tmp_path / target / "way").is_symlink() == (link_s > 1)
+
+
+def files_in(path: Path) -> list[str]:
+    return sorted(str(entry.relative_to(path)) for entry in path.rglob("*") if entry.name != LIST_NAME)
+
+
+@pytest.mark.parametrize("order", [("h0", "h1"), ("h1", "h0"), ("new", "h0", "h1"), ("new", "h1", "h0")])
+def test_what_one_host_has_deleted_stays_away_unless_another_has_changed_it(
+    tmp_path: Path, order: tuple[str, ...]
+) -> None:
+    folder(tmp_path / "first", 100, changed="old", kept="old")
+    folder(tmp_path / "first/step-10", 100, model="10")
+    folder(tmp_path / "first/step-20", 100, model="20")
+    for host in ("h0", "h1"):
+        shutil.copytree(tmp_path / "first", tmp_path / f"for-{host}")
+        merge_directories(folder(tmp_path / host), [tmp_path / f"for-{host}"], has_peers=True)
+    folder(tmp_path / "new")
+
+    shutil.rmtree(tmp_path / "h0/step-10")
+    shutil.rmtree(tmp_path / "h0/step-20")
+    (tmp_path / "h0/changed").unlink()
+    folder(tmp_path / "h0/step-30", 1, model="30")
+    (tmp_path / "h1/changed").write_text("new")
+    (tmp_path / "h1/step-20/shard").write_text("new")
+
+    target, *sources = (tmp_path / name for name in order)
+    merge_directories(target, sources, has_peers=True)
+
+    assert files_in(target) == ["changed", "kept", "step-20", "step-20/shard", "step-30", "step-30/model"]
+
+
+@pytest.mark.parametrize("kind", ["link", "directory", "pipe", "nonsense"])
+def test_a_list_that_a_task_has_replaced_deletes_nothing_and_leads_nowhere(tmp_path: Path, kind: str) -> None:
+    outside = folder(tmp_path / "outside", marker="theirs") / "marker"
+    planted = folder(tmp_path / "live", 100, model="ours") / LIST_NAME
+    if kind == "link":
+        planted.symlink_to(outside)
+    elif kind == "directory":
+        planted.mkdir()
+    elif kind == "pipe":
+        os.mkfifo(planted)
+    else:
+        planted.write_text("nonsense")
+
+    merge_directories(tmp_path / "live", [folder(tmp_path / "other", 100, shard="1")], has_peers=True)
+
+    assert files_in(tmp_path / "live") == ["model", "shard"]
+    assert outside.read_text() == "theirs"
 
 
 def test_readers_get_the_folder_that_the_agent_has_noted_and_nothing_beside_it(tmp_path: Path) -> None:

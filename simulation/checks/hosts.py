@@ -9,6 +9,7 @@ from ...protocol.environment import INDEX
 from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, id_number, node_of
 from ...protocol.messages.agents import KillTask, RunTasks, ShutdownFramework, Vacated
 from ...protocol.messages.base import Message
+from ...protocol.messages.checkpoints import ROLE as CHECKPOINTS
 from ...protocol.messages.containers import LaunchContainer, ReadFile
 from ...protocol.messages.scheduler import Subscribed, Teardown, Update
 from ...protocol.messages.values import Command
@@ -111,7 +112,7 @@ class OnlyOnesOwnTasks(ClusterInvariant):
 
 
 class EphemeralHostsTakeWhatFits(ClusterInvariant):
-    """An ephemeral host has no volume, and gets no task whose time limit reaches beyond its end."""
+    """An ephemeral host has no persistent volume, and gets no task whose time limit reaches beyond its end."""
 
     name = "ephemeral-hosts-take-what-fits"
     SLACK_MS = 2_000
@@ -132,7 +133,7 @@ class EphemeralHostsTakeWhatFits(ClusterInvariant):
 
     def finish(self) -> None:
         for agent in self.sim.agents:
-            if agent.settings.ephemeral and agent.volumes:
+            if agent.settings.ephemeral and any(directory.role != CHECKPOINTS for directory in agent.volumes):
                 self.fail(f"{agent.name} is ephemeral, and has a volume")
 
 

@@ -28,11 +28,11 @@ from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.records import CheckState
 from ...protocol.messages.scheduler import SetTimeLimits
 from ...protocol.messages.values import NO_LIMITS, Command, Task
+from ...protocol.messages.values.commands import SIGNALS
 from ...protocol.ownership import DRAIN, TRUSTED
 from ...protocol.releases import THIS
 from ...protocol.resources.ranges import contains
 from ...protocol.senders import Sender
-from ...protocol.signals import SIGNALS
 from ...protocol.task_state import Notice, Reason, TaskState
 from ...protocol.validation.mounts import describe_unmounted
 from ..actor import Context, handles

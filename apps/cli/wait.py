@@ -121,7 +121,7 @@ def _read_interruptions(cluster: Connection, job: JobRow) -> str:
     if kind_of(job) != "batch":
         return ""
     try:
-        return cluster.call(partial(read_interruptions, job=job))
+        return cluster.ask(partial(read_interruptions, job=job))
     except MesosActorError as error:  # the exit status must still be that of the job
         return f"mesos-actor: whether job {job['number']} was interrupted cannot be read: {error}"
 

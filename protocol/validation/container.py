@@ -9,7 +9,6 @@ from ..messages.bounds import MAX_FEW, MAX_PATH_CHARS
 from ..messages.values import ContainerSpec, Volume
 from ..resources.text import shown
 from .capabilities import remaining
-from .image_reference import parse_image_reference
 from .network import NETWORKS, ports_error
 from .secrets import secrets_error
 
@@ -59,6 +58,8 @@ def container_error(spec: ContainerSpec) -> str | None:
 def _image_error(spec: ContainerSpec) -> str | None:
     if len(spec.image) > MAX_IMAGE_CHARS:
         return f"'image' {shown(spec.image)} has {len(spec.image)} characters; no image's name has {MAX_IMAGE_CHARS}"
+    from .image_reference import parse_image_reference  # most tasks have no container, and `run` must start quickly
+
     if spec.image:
         try:
             parse_image_reference(spec.image)

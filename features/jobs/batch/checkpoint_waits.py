@@ -8,13 +8,12 @@ from msgspec.structs import replace
 from ....protocol.durations import exact_text
 from ....protocol.messages.checkpoints import Finding
 from .attempts import REFUSED, InstanceRecord
+from .checkpoints import QUERY_PREFIX
 from .group import BatchGroup
 from .order import OVER
 from .records import Instance
 from .state import BatchState
 
-QUERY_PREFIX = "checkpoint:"
-"""Followed by `GROUP/INDEX/NUMBER`: the id of a query. The number tells a late answer from a current one."""
 MAX_QUESTIONS = 50
 """In one round. The other lines are asked about in the next rounds."""
 

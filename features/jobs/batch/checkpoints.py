@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from itertools import islice
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
 
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId
-from ....protocol.messages.checkpoints import Finding
 from ....protocol.messages.values import Status
 from ....protocol.messages.values.commands import Checkpoint, ExpectedPart
 from ....protocol.task_state import Reason, TaskState
@@ -23,8 +23,13 @@ from .attempts import may_have_written
 from .group import BatchGroup
 from .records import Instance
 
+if TYPE_CHECKING:
+    from ....protocol.messages.checkpoints import Finding
+
 PREFIX = "checkpoint/"
 """Followed by `GROUP/INDEX`: the record key of a `Lineage`. A gang's has the index 0."""
+QUERY_PREFIX = "checkpoint:"
+"""Followed by `GROUP/INDEX/NUMBER`: the id of a query. The number tells a late answer from a current one."""
 SOURCE_LABEL = "mesos-actor/checkpoint-from"
 """Each task with a checkpoint folder has this label. Its value is as in `Lineage.sources`."""
 MAX_SOURCES = 100
@@ -136,7 +141,8 @@ class Lineages:
 
     def source_of(self, head: Instance) -> str:
         """Return the attempt whose checkpoint the next one gets, as in `Lineage.sources`."""
-        return self.findings.get(head, Finding()).source
+        finding = self.findings.get(head)
+        return finding.source if finding else ""
 
     def note_launch(self, head: Instance, checkpoint: Checkpoint, attempt: int, agent_id: AgentId) -> None:
         """Add the host of a task."""

@@ -26,7 +26,6 @@ from ....protocol.ids import FrameworkId, OperationId, Role, TaskId, is_sidecar
 from ....protocol.labels import NICE_LABEL
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
 from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
-from ....protocol.messages.checkpoints import QUERY
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.scheduler import WARN_FIRST, Instruction
 from ....protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
@@ -35,7 +34,7 @@ from ..placement import HostPorts
 from ..specs.jobs import BatchSpec, TaskSpec
 from ..specs.sidecars import launches
 from ..summary import JOINED_LABEL
-from . import checkpoint_waits
+from .checkpoints import QUERY_PREFIX
 from .group import BatchGroup
 from .pending import PendingQueue
 from .records import Instance
@@ -393,6 +392,10 @@ class Engine(BuiltInFramework):
     # -- checkpoints ------------------------------------------------------------------------------------------------
 
     def _ask_about_checkpoints(self) -> None:
+        # Most jobs have no checkpoint, and `run` must start quickly.
+        from ....protocol.messages.checkpoints import QUERY
+        from . import checkpoint_waits
+
         for query_id, match in checkpoint_waits.next_questions(self.state, self.roles[0]).items():
             self.query(QUERY, match, query_id)
         self._persist_changes()
@@ -402,10 +405,12 @@ class Engine(BuiltInFramework):
 
     def _take_finding(self, result: QueryResult) -> bool:
         """Returns False for the answer to any other query than ours about a checkpoint."""
-        if not result.operation_id.startswith(checkpoint_waits.QUERY_PREFIX):
+        if not result.operation_id.startswith(QUERY_PREFIX):
             return False
 
         if result.rows:
+            from . import checkpoint_waits
+
             checkpoint_waits.apply_finding(self.state, result.operation_id, result.rows[0], self.now_s)
             self._persist_changes()
             self._proceed()

@@ -23,8 +23,8 @@ from ....protocol.messages.bounds import MAX_GANG_TASKS
 from ....protocol.messages.clients import Needs, TimeRequest
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
+from ....protocol.messages.values.commands import SIGNALS
 from ....protocol.resources.text import shown
-from ....protocol.signals import SIGNALS
 from ....protocol.validation.rules import checkpoint_error, command_error
 from ....protocol.validation.uris import uri_error
 from ....protocol.validation.workdirs import workdir_labels

@@ -20,7 +20,6 @@ from ....protocol.messages.clients import Needs
 from ....protocol.messages.values import Command, Launch, Task
 from ....protocol.resources.bundle import Resources, port_resources
 from ....protocol.resources.text import shown
-from ....protocol.validation.task_group import sharing_error
 from .fields import Amount, Duration, Size, check_text
 from .sections import ContainerTable
 from .task_shape import Shape
@@ -216,6 +215,8 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
         for number, sidecar in enumerate(self.sidecar):
             self._check_sidecar(sidecar, f"{where}.sidecar[{number}]")
+        from ....protocol.validation.task_group import sharing_error  # `run` must start quickly
+
         problem = sharing_error([shape.to_command() for shape in (self, *self.members())])
         if problem:
             raise InvalidInput(f"{where}.{'sidecar' if self.sidecar else 'init'}: {problem}")

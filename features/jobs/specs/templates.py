@@ -7,8 +7,8 @@ import msgspec
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_NAME_CHARS, MAX_TEXT_CHARS
 from ....protocol.messages.values import Template
+from ....protocol.messages.values.commands import SIGNALS
 from ....protocol.resources.text import shown
-from ....protocol.signals import SIGNALS
 from ....protocol.validation.templates import templates_error
 from .fields import check_text
 

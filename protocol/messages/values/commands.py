@@ -56,6 +56,10 @@ class Uri(Value, frozen=True):
         return self.data is None and self.path.startswith(WORKDIR_SCHEME)
 
 
+SIGNALS = {"HUP": 1, "INT": 2, "QUIT": 3, "USR1": 10, "USR2": 12, "TERM": 15, "WINCH": 28}
+"""The signals that a job can ask for, by their names without `SIG`, with their numbers on Linux."""
+
+
 class OutputFile(Value, frozen=True):
     """A file outside the sandbox for a command's output. The command's own process creates it before the exec, but only
     if it sees `marker`. Otherwise, and in Docker Engine, the output stays in the sandbox."""

@@ -23,6 +23,7 @@ from ...protocol.messages.containers import ContainerExited, LaunchContainer
 from ...protocol.messages.exec_sessions import (
     BATCH_BYTES,
     CHUNK_BYTES,
+    TASK_ENDED,
     AttachContainer,
     CloseExec,
     ControlExec,
@@ -51,10 +52,10 @@ from ..composition import on_event, timer
 from ..settings import AgentSettings
 from ..task_ports import holds_port, inner_port, listed_ports
 from .exec_audit import ExecAudit
-from .launches import as_user, with_mesos_environment
+from .launches import as_user, exit_text, with_mesos_environment
 from .registration import Registration
 from .shares import with_share
-from .task_kills import idle_notice
+from .task_kills import idle_notice, stop_cause
 from .workload import Executor, TaskRun, Workload
 
 EXEC = local("exec")
@@ -72,6 +73,9 @@ MAX_PENDING_SIGNALS = 1_000
 SILENCE_TIMER = "exec:"
 MAX_SILENCE_US = 30 * SECOND_US
 """A ZeroMQ client that is silent for this long loses its session."""
+CAUSE_TIMER = "exec-cause:"
+CAUSE_WAIT_US = 3 * SECOND_US
+"""How long a session whose task has ended waits for the containerizer to say why."""
 KILLED = 9
 """The wait status of a session that the agent has closed."""
 NO_ID = OperationId("")
@@ -120,6 +124,14 @@ class ExecSession(msgspec.Struct):
     """It counts against its task, and not against `account`."""
     run: TaskRun | None = None
     """Its task, until the session ends. None for an executor's container."""
+    is_of_a_person: bool = False
+    """See `SpawnExec.is_of_a_person`."""
+    has_missed_stop: bool = False
+    """It began after its task's stop signal, which therefore has not reached its command."""
+    exited: ContainerExited | None = None
+    """How its container has ended."""
+    awaits_cause: bool = False
+    """The port has reported TASK_ENDED, and `exited` is still unknown."""
 
     @property
     def notice(self) -> str:
@@ -235,6 +247,8 @@ class ExecSessions:
         order = _order_for(request, entry, launch, nested_id)
         session = ExecSession(principal, account, entry.container_id, type(order))
         session.run = entry if isinstance(entry, TaskRun) else None
+        session.is_of_a_person = isinstance(order, SpawnExec) and order.is_of_a_person
+        session.has_missed_stop = bool(self._stop_cause(session))
         if isinstance(request, StartExec) and request.is_step and self._has_room_for_step(entry):
             session.is_step = True
         else:
@@ -383,7 +397,12 @@ class ExecSessions:
     def on_container_exited(self, ctx: Context, exited: ContainerExited) -> None:
         """End the attachments and forwards to the container, each after its remaining output."""
         for name, session in list(self._running.items()):
-            if session.kind is not SpawnExec and session.container_id == exited.container_id:
+            if session.container_id != exited.container_id:
+                continue
+            session.exited = exited
+            if session.awaits_cause:
+                self.end_with_task(ctx, name)
+            elif session.kind is not SpawnExec:
                 end = end_of(exited, name)
                 if session.is_read and end.wait_status is not None:
                     ctx.send(EXEC, EndAttachment(name, end.wait_status))
@@ -415,6 +434,8 @@ class ExecSessions:
             _check_read(request, session.is_step)
         if isinstance(request, ControlExec):
             _check_signal(request.signal)
+            if request.hang_up and request.signal and session.end is None:
+                ctx.send(EXEC, replace(request, operation_id=self._next_id()))
             if request.hang_up:
                 self.close(ctx, request.session)
         if session.end is None:
@@ -445,7 +466,9 @@ class ExecSessions:
         """Pass the port's answer on. An exit status or an error ends the session."""
         if result.operation_id in self.signals:
             self.signals.pop(result.operation_id)[1](ctx, result)
-        elif result.error or result.wait_status is not None:
+        elif result.wait_status is not None:
+            self._on_wait_status(ctx, result)
+        elif result.error:
             self._end(ctx, result)
         elif (session := self._running.get(result.session)) is not None:
             if result.data:
@@ -455,10 +478,49 @@ class ExecSessions:
                     del session.waiting[slot]
                     then(ctx, result)
 
+    def _on_wait_status(self, ctx: Context, result: ExecResult) -> None:
+        """A command may answer its task's stop signal with any status, even 0, so none counts after that signal."""
+        session = self._running.get(result.session)
+        if session is None or not session.is_of_a_person:
+            self._end(ctx, result)
+            return
+
+        is_stopped = bool(self._stop_cause(session))
+        if result.error != TASK_ENDED and (session.has_missed_stop or not is_stopped):
+            self._end(ctx, result)
+        elif is_stopped or session.exited is not None:
+            self.end_with_task(ctx, result.session)
+        elif not session.awaits_cause:
+            session.awaits_cause = True
+            ctx.set_timer(CAUSE_TIMER + result.session, CAUSE_WAIT_US)
+
+    def _stop_cause(self, session: ExecSession) -> str:
+        has_ended_unasked = session.exited is not None and not session.exited.killed
+        if session.run is None or has_ended_unasked:
+            return ""
+        return stop_cause(session.run, self._workload)
+
+    @timer(CAUSE_TIMER)
+    def end_with_task(self, ctx: Context, name: str) -> None:
+        """End a session with an error that says what has become of its task."""
+        session = self._running[name]
+        task = "the task" if session.run is None else f"the task {session.run.task.task_id}"
+        text = f"{task} has ended"
+        if cause := self._stop_cause(session):
+            text = f"{task} was {cause}"
+        elif session.exited is not None:
+            text += f": {exit_text(session.exited):.1000}"
+        self._end(ctx, ExecResult(NO_ID, name, error=f"the command was cut short: {text}"))
+
     @timer(SILENCE_TIMER)
     def close(self, ctx: Context, name: str) -> None:
-        """End a session whose client is gone."""
-        self._end(ctx, ExecResult(NO_ID, name, wait_status=KILLED))
+        """End a session whose client is gone. A client that returns must not take that for the command's death."""
+        error = ""
+        if name in self._running and self._running[name].is_of_a_person:
+            error = (
+                f"the session has ended, because its client hung up or was silent for {MAX_SILENCE_US // SECOND_US} s"
+            )
+        self._end(ctx, ExecResult(NO_ID, name, wait_status=KILLED, error=error))
 
     def forget(self, name: str) -> None:
         """Drop the exit status of an ended session."""
@@ -470,6 +532,8 @@ class ExecSessions:
             return
         ctx.send(EXEC, CloseExec(result.session))
         ctx.cancel_timer(SILENCE_TIMER + result.session)
+        if session.awaits_cause:
+            ctx.cancel_timer(CAUSE_TIMER + result.session)
         session.end = replace(result, notice=session.notice)
         session.run = None
         self._ended[result.session] = session

@@ -29,6 +29,7 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import Notice, Reason, TaskState
 from ..actor import Context, handles
 from ..composition import timer
+from ..task_history import EVICTIONS
 from .executors import Executors
 from .launches import CONTAINERIZER, TaskOutcome
 from .status_updates import StatusUpdates
@@ -84,6 +85,23 @@ def idle_notice(run: TaskRun) -> str:
     if reason == Notice.IDLE_WARNING and run.traffic_us < told_us:
         return f"{run.task.task_id}: {message}"
     return ""
+
+
+def stop_cause(run: TaskRun, workload: Workload) -> str:
+    """Return why a task has got its stop signal, to follow "the task was"; empty if it has not got that signal."""
+    framework = workload.frameworks.get(run.framework_id)
+    is_signalled = run.kill_grace_ms is not None and not (run.owes_delay or run.stop_signal_us)
+    if run.overdue:
+        return "ended at its time limit"
+    if is_signalled and run.stream.is_idle:
+        return f"idle. {_idle_end_text(run)}"
+    if is_signalled and run.killed_by:
+        return EVICTIONS.get(run.killed_by, f"killed by {run.killed_by}")
+    if framework is None or framework.leaving:
+        return "killed because its job was cancelled or has ended"
+    if workload.is_host_ending:
+        return "killed because its host is ending"
+    return f"killed; see: mesos-actor why {run.task.task_id}" if is_signalled else ""
 
 
 class TaskKills:

@@ -42,9 +42,10 @@ from ...runtime.client import Client, new_id
 from ...runtime.connection import Connection
 from ...runtime.loop_signals import loop_signals
 from ..terminal.cells import printable
+from .exit_status import Exit
 from .file_transfer import Filter, output_filter
 from .options import CLUSTER, JobOrTask, OfJob, Raw, TaskName, number_option
-from .output import note
+from .output import fail, note
 
 if TYPE_CHECKING:
     from ...protocol.rows.tasks import TaskRow
@@ -62,7 +63,11 @@ def exec_command(
     job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Run a command in a running task's container, as the task's user, and exit with the command's status."""
+    """Run a command in a running task's container, as the task's user, and exit with the command's status.
+
+    The status is 125 if the cluster has failed or the task has ended, 126 if the program cannot be executed, 127 if it
+    does not exist, and 69 if no master answers.
+    """
     is_typed = tty and interactive and os.isatty(0)
     env = {"TERM": os.environ.get("TERM", "xterm")} if tty else {}
     program = Command(tuple(command), env=env, input=interactive)
@@ -73,11 +78,18 @@ def exec_command(
         async with _opened(client, found, raw or is_typed) as session:
             terminal = window() if tty else None
             start = StartExec(new_id(), session.name, found["container_id"], program, terminal, keeps_detached=True)
-            await session.ask(start, client.timeout_s)
-            with raw_terminal() if is_typed else contextlib.nullcontext():
-                return await session.run(interactive)
+            try:
+                await session.ask(start, client.timeout_s)
+                with raw_terminal() if is_typed else contextlib.nullcontext():
+                    return await session.run(interactive)
+            except Unavailable as error:  # the command may have run, so this is no case for trying again later
+                raise MesosActorError(str(error)) from None
 
-    raise SystemExit(cluster.call(run))
+    try:
+        status = cluster.call(run)
+    except MesosActorError as error:
+        fail(str(error), Exit.AWAY if isinstance(error, Unavailable) else Exit.NO_STATUS)
+    raise SystemExit(status)
 
 
 def attach_command(

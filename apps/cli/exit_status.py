@@ -23,8 +23,11 @@ class Exit(enum.IntEnum):
     NOT_YET = 75
     OUT_OF_TIME = 124
     NO_STATUS = 125
+    NOT_EXECUTABLE = 126
+    NO_PROGRAM = 127
     SIGNAL = 128
     INTERRUPTED = 130
+    NO_CONNECTION = 255
 
 
 MEANINGS = {
@@ -36,12 +39,18 @@ MEANINGS = {
     Exit.OUTPUT_LOST: "`run`, `wait`: the work has finished, but a part of its output could not be brought here",
     Exit.NOT_YET: "`wait --for`: the time is over, and the work still runs",
     Exit.OUT_OF_TIME: "`run`: the task went past its `--time-limit` and was ended",
-    Exit.NO_STATUS: "`run`: the task could not start, or ended with 0 only because it was told to end",
-    Exit.SIGNAL: "`run`: signal N ended the task; 141: nobody read its output to the end",
+    Exit.NO_STATUS: (
+        "`run`: the task could not start, or ended with 0 only because it was told to end. `exec`, ssh: the cluster "
+        "has failed or refused, or the task does not run, was stopped or has ended; a line on standard error says which"
+    ),
+    Exit.NOT_EXECUTABLE: "`exec`, ssh: the program cannot be executed",
+    Exit.NO_PROGRAM: "`exec`, ssh: there is no such program",
+    Exit.SIGNAL: "`run`, `exec`, ssh: signal N ended the task or the command; 141: nobody read its output to the end",
     Exit.INTERRUPTED: "interrupted by Ctrl-C",
+    Exit.NO_CONNECTION: "ssh's own: it could not connect to the job, or has lost the connection",
 }
-"""69, 74 and 75 are `EX_UNAVAILABLE`, `EX_IOERR` and `EX_TEMPFAIL` of sysexits.h, 124 follows timeout(1), and 125
-follows docker run: a task's own status is seldom one of them."""
+"""69, 74 and 75 are `EX_UNAVAILABLE`, `EX_IOERR` and `EX_TEMPFAIL` of sysexits.h, 124 follows timeout(1), and 125 to
+127 follow docker run: a task's own status is seldom one of them."""
 
 
 def exit_of_error(error: MesosActorError) -> Exit:

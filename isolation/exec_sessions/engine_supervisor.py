@@ -24,6 +24,8 @@ from ...protocol.messages.exec_sessions import CHUNK_BYTES
 from ..docker.engine import CALL_TIMEOUT_S, Engine, EngineError
 from ..docker.processes import is_in_container
 from ..launcher.process_tree import stat_of
+from ..portable_calls import pidfd_open
+from .supervisor import CUT_SHORT, is_cut_short
 
 HEADER_BYTES = 8
 POLL_S = 0.05
@@ -57,13 +59,15 @@ class _Session:
         self._engine_id = container.engine_id
         if not is_in_container(container.pid, self._engine_id) or not _may_signal(container.pid):
             raise EngineError("refused", "the agent could not end the command; run it as root on the engine's host")
+        self._task_pid = container.pid
+        self._task = pidfd_open(container.pid)
         if self._has_terminal:
             tty.setraw(0, termios.TCSANOW)  # the engine's terminal does the echoing and the line editing
         started = engine.start_exec(self._engine_id, plan["argv"], plan["env"], self._has_terminal)
         self._id, self._stream, self._output = started
 
-    def run(self, agent: int) -> int:
-        """Return the command's wait status, or that of SIGKILL if the agent closes the session first."""
+    def run(self, agent: int) -> int | str:
+        """Return the command's wait status or CUT_SHORT; SIGKILL's status if the agent closes the session first."""
         output = threading.Thread(target=self._copy_output, daemon=True)
         output.start()
         self._pid, exit_code = self._engine.inspect_exec(self._id)
@@ -83,7 +87,8 @@ class _Session:
                     if not (number := os.read(agent, 1)):
                         return signal.SIGKILL
                     self._signal(number[0])
-            return (exit_code & 0xFF) << 8
+            status = (exit_code & 0xFF) << 8
+            return CUT_SHORT if self._keeps_detached and is_cut_short(status, self._task, self._task_pid) else status
         finally:
             if not self._keeps_detached:
                 self._kill_session()

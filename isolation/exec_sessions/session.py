@@ -26,10 +26,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from ...protocol.errors import InvalidInput, MesosActorError
 from ...protocol.ids import OperationId
 from ...protocol.messages.exec_sessions import (
     CHUNK_BYTES,
+    TASK_ENDED,
     ControlExec,
     ExecResult,
     ReadExec,
@@ -46,6 +49,7 @@ from ..pipeline.usage import SUPERVISED
 from ..portable_calls import memfd_create, pidfd_open
 from .input_queue import InputQueue
 from .output_queue import OutputQueue
+from .supervisor import CUT_SHORT
 from .target import Targets
 
 BURST_BYTES = 1 << 20
@@ -292,6 +296,10 @@ MAX_KEEPERS = 256
 """Of one tenant: the supervisors that outlast their sessions, for the sake of detached processes."""
 KEEPER_THREAD_NAME = "exec-keeper of {}"
 KEEPER_WAIT_MS = 5_000
+LINGER_S = 2.0
+"""How long the pipes may stay open after the command's exit, for a filter such as `tee`. Docker waits as long."""
+MAX_LATE_BYTES = 4 * BURST_BYTES
+"""Output after that time: more than the pipes hold, so that only a process that goes on writing is cut off."""
 
 
 def _start_supervisor(
@@ -396,7 +404,15 @@ class SessionProcess(Streams):
     """Starts the session without blocking. Raises CommandError or OSError if threads or descriptors are exhausted."""
 
     def __init__(self, spawn: SpawnExec, targets: Targets, send: Callable[[ExecResult], None]) -> None:
-        super().__init__(spawn.session, spawn.launch.tenant, send)
+        def send_with_cause(result: ExecResult) -> None:
+            is_last = result.wait_status is not None
+            send(replace(result, error=TASK_ENDED) if is_last and self._is_cut_short else result)
+
+        super().__init__(spawn.session, spawn.launch.tenant, send_with_cause)
+        self._is_cut_short = False
+        #: The command's wait status, while other processes keep its pipes open.
+        self._lingering_status: int | None = None
+        self._late_bytes = 0
         self._spawn = spawn
         #: Open output descriptor -> whether it is stderr.
         self._outputs: dict[int, bool] = {}
@@ -454,8 +470,14 @@ class SessionProcess(Streams):
             self._close(self._control)
         elif self._spawn.keeps_detached:
             self._may_stay.set()
-        if isinstance(told, str):
+        if told == CUT_SHORT:
+            self._is_cut_short = True
+            self.end(int(signal.SIGKILL))
+        elif isinstance(told, str):
             self._answer(self._spawn.operation_id, told)
+        elif self._spawn.keeps_detached and self._terminal < 0 and (self._is_looking or self._outputs):
+            self._lingering_status = told
+            self._loop.call_later(LINGER_S, lambda: None if self._is_closed else self.end(told))
         else:
             self.end(told)
 
@@ -475,6 +497,10 @@ class SessionProcess(Streams):
         super()._read()
 
     def _on_output(self, status_before: int | None, found: tuple[bytes, bool] | str) -> None:
+        if self._lingering_status is not None and not self._outputs:
+            self._wait_status = self._lingering_status
+        if status_before is not None and not isinstance(found, str):
+            self._late_bytes += len(found[0])
         super()._on_output(status_before, found)
         self._watch_output(self._reading is not None)
 
@@ -492,7 +518,8 @@ class SessionProcess(Streams):
         assert self._reading is not None
         max_bytes = self._reading.max_bytes
         pipe_bytes = max_bytes if self._reading.may_wait else BURST_BYTES  # such reads come in bursts
-        for descriptor in list(self._outputs):
+        is_cut_off = self._spawn.keeps_detached and self._late_bytes > MAX_LATE_BYTES
+        for descriptor in [] if is_cut_off else list(self._outputs):
             try:
                 data = os.read(descriptor, max_bytes)
             except BlockingIOError:

@@ -6,7 +6,8 @@ Without either, the supervisor stays as the **keeper** of those processes, and n
 
 It inherits the command's standard streams and three descriptors: a file with the plan (JSON, made by target.py), a
 pidfd of the task, and a packet socket to the agent. It sends one packet with the start's error (`""`: started) and one
-with the wait status, both JSON; each byte that it receives is a signal for the command. Standard library only.
+with the wait status or CUT_SHORT, both JSON; each byte that it receives is a signal for the command. Standard library
+only.
 """
 
 from __future__ import annotations
@@ -28,11 +29,17 @@ from ..launcher.process_tree import children_of, descendants_of, kill_descendant
 from ..launcher.program import UMASK
 from ..launcher.spawn import DEFAULT_PATH, bind_to_processors, enter_cgroup, execute, resolve
 from ..portable_calls import pidfd_open
-from ..spawn_errors import SpawnError
+from ..spawn_errors import SpawnError, error_text
 
 PR_SET_CHILD_SUBREAPER = 36
 MAX_ERROR_BYTES = 1_000
 REAP_INTERVAL_MS = 1_000
+CUT_SHORT = "the task has ended"
+"""Replaces the wait status if the session keeps what has detached, and the task's end has ended the command."""
+SAME_KILL_MS = 200
+"""The processes of a container are killed one after another, so the task may outlive the command by a moment."""
+NOT_EXECUTABLE = 126
+NOT_FOUND = 127
 
 
 def main(plan_file: int, task: int, agent: int) -> None:
@@ -64,7 +71,7 @@ def main(plan_file: int, task: int, agent: int) -> None:
         if command and plan.get("keeps_detached"):
             if status is None:
                 _hang_up(command)
-            _report(agent, status)
+            _report(agent, CUT_SHORT if is_cut_short(status, task, plan["command_pid"]) else status)
             is_left_to_container = bool(plan["cgroup"] or plan["namespaces"] & CLONE_NEWPID)
             if not is_left_to_container:
                 _keep(task)
@@ -77,7 +84,22 @@ def main(plan_file: int, task: int, agent: int) -> None:
     _report(agent, status)
 
 
-def _report(agent: int, status: int | None) -> None:
+def is_cut_short(wait_status: int | None, task: int, task_pid: int) -> bool:
+    """Whether a command has failed or is unfinished (None), and the process with the pidfd `task` has ended."""
+    if wait_status == 0:
+        return False
+
+    # A shell passes the signal N that has ended its child on as 128 + N.
+    is_killed = wait_status is not None and (os.WIFSIGNALED(wait_status) or os.WEXITSTATUS(wait_status) > 128)
+    poll = select.poll()
+    poll.register(task, select.POLLIN)
+    if poll.poll(SAME_KILL_MS if is_killed else 0):
+        return True
+    stat = stat_of(task_pid)
+    return is_killed and (stat is None or stat.is_exiting)  # freeing a large memory takes seconds
+
+
+def _report(agent: int, status: int | str | None) -> None:
     with contextlib.suppress(ConnectionError):  # the agent has closed the session
         os.write(agent, json.dumps(signal.SIGKILL if status is None else status).encode())
 
@@ -115,11 +137,25 @@ def _become_command(plan: dict[str, Any], task: int, report: int) -> NoReturn:
         else:
             os.chdir(plan["cwd"])
         os.umask(plan["umask"])  # only now, so that the agent can read a nested sandbox
-        execute(resolve(plan["argv"][0], plan["env"]["PATH"] or DEFAULT_PATH), plan["argv"], plan["env"])
+        _execute(plan)
     except (SpawnError, OSError, ValueError) as error:
         os.write(report, str(error).encode(errors="replace")[:MAX_ERROR_BYTES])
     finally:
         os._exit(127)
+
+
+def _execute(plan: dict[str, Any]) -> NoReturn:
+    """For `exec` and ssh, a program that cannot be started ends as in a shell. Otherwise raises SpawnError, OSError."""
+    program = plan["argv"][0]
+    try:
+        execute(resolve(program, plan["env"]["PATH"] or DEFAULT_PATH), plan["argv"], plan["env"])
+    except (SpawnError, OSError) as error:
+        if not plan.get("keeps_detached"):
+            raise
+        text = str(error) if isinstance(error, SpawnError) else f"cannot execute {program!r}: {error_text(error)}"
+        os.write(2, f"mesos-actor: {text:.{MAX_ERROR_BYTES}}\n".encode(errors="replace"))
+        is_missing = isinstance(error, FileNotFoundError) or text.startswith("no such program")
+        os._exit(NOT_FOUND if is_missing else NOT_EXECUTABLE)
 
 
 def _confine(plan: dict[str, Any], task: int) -> None:
@@ -189,9 +225,12 @@ def _wait(command: int, task: int, agent: int) -> int | None:
         if task in ready:
             return None
         if agent in ready:
-            if ready[agent] & select.POLLHUP:
+            try:
+                number = os.read(agent, 1)  # signals that were sent before a hang-up come first
+            except ConnectionResetError:
+                continue  # the agent has left our packet unread; its signals follow
+            if not number:
                 return None
-            number = os.read(agent, 1)
             os.killpg(command, number[0])
 
 

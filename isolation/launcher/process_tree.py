@@ -51,6 +51,12 @@ class Stat:
         return b" ".join((self._fields[7], self._fields[9], self._fields[21]))
 
     @property
+    def is_exiting(self) -> bool:
+        """Whether its main thread has begun to exit, or has SIGKILL pending."""
+        has_kill_pending = int(self._fields[28]) & 1 << (signal.SIGKILL - 1)
+        return bool(int(self._fields[6]) & 0x4 or has_kill_pending)  # PF_EXITING
+
+    @property
     def alive(self) -> bool:
         """False for a zombie, which holds a pid and nothing else.
 

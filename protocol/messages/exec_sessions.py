@@ -18,6 +18,8 @@ MAX_READS = 16
 """How many pieces of a session's output may be asked for beyond `ReadExec.offset_bytes`."""
 MAX_WRITES = 8
 """How many WriteExec of a session may be unanswered."""
+TASK_ENDED = "the task has ended before the command"
+"""The port's error for a session of `exec` or ssh, after its last output. The agent adds the cause."""
 
 
 class Window(Value, frozen=True):
@@ -42,7 +44,10 @@ class StartExec(Message, frozen=True):
     """It is part of the task's own work. A task has room for some of these, by its CPUs, beside its team's sessions."""
     keeps_detached: bool = False
     """The processes that the command leaves behind stay until the task ends, and a command whose client is gone gets
-    SIGHUP. Otherwise all of them are killed with the session."""
+    SIGHUP. Otherwise all of them are killed with the session.
+
+    Such a session's wait status is always the command's own, or 126 or 127 if the program cannot be started. If the
+    task is stopped or ends first, the session ends with an error."""
 
 
 class AttachContainer(Message, frozen=True):

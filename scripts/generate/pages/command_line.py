@@ -76,7 +76,8 @@ def page() -> str:
     lines += [
         "## Exit statuses",
         "",
-        "Of every command; `run` ends with its task's own otherwise.",
+        "Of every command. Otherwise `run` ends with its task's own status, and `exec` and ssh with their command's.",
+        "`exec` itself gives 125 in place of 1, and gives 2 only for a command line that it cannot parse.",
         "",
         "| status | |",
         "|---|---|",

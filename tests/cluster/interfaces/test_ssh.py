@@ -195,6 +195,26 @@ def test_a_control_master_waits_for_its_job_and_ends_with_it_as_detached_process
     assert b"is cancelled, so there is nothing to enter" in run(lab, "ssh", "later.mesos", status=255).stderr
 
 
+def test_exec_and_ssh_tell_the_clusters_failures_from_the_commands(lab: Cluster) -> None:
+    submit(lab, "doomed")
+    for program, status in (("false", 1), ("/etc/passwd", 126), ("missing", 127)):
+        run(lab, "ssh", "doomed.mesos", program, status=status)
+        assert lab.cli("exec", "doomed", "--", program).status == status
+
+    script = "trap 'exit 1' TERM; echo in; sleep 1000 & wait"
+    ssh = lab.spawn_program("doomed", line(lab, "ssh", "doomed.mesos", script), None)
+    by_exec = lab.spawn_cli("exec", "doomed", "--", "sh", "-c", script)
+    until(lambda: ssh.out() and by_exec.out(), "both are in the task")
+    lab.ok("cancel", "doomed")
+
+    for session in (ssh, by_exec):
+        ended = session.ended()
+        assert ended.status == 125
+        assert "cut short: the task doomed.0 was killed" in ended.err
+    assert lab.cli("exec", "doomed", "--", "true").status == 125
+    assert lab.cli("exec", "never-there", "--", "true").status == 125
+
+
 def test_silent_sessions_hear_of_the_idle_limit_before_and_at_the_end(lab: Cluster) -> None:
     submit(lab, "forgotten", "--idle-limit", "28s")  # its seven seconds of notice include a keep-alive
     ssh = lab.spawn_program("silent", line(lab, "ssh", "forgotten.mesos", "echo in; sleep 1000"), None)

@@ -29,6 +29,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
     BATCH_BYTES,
     MAX_READS,
     MAX_WRITES,
+    TASK_ENDED,
     ControlExec,
     ExecResult,
     ReadExec,
@@ -275,6 +276,70 @@ def test_the_command_has_the_tasks_user_and_limits_and_no_other_descriptor() -> 
 def test_a_missing_program_is_an_error() -> None:
     with beside() as bench:
         assert "no such program" in bench.start(Command(("no-such-program",))).error
+
+
+@pytest.mark.parametrize(
+    ("program", "status"), [("no-such-program", 127), ("/no/such/program", 127), ("/etc/passwd", 126), ("/", 126)]
+)
+def test_for_a_person_a_program_that_cannot_start_ends_as_in_a_shell(program: str, status: int) -> None:
+    with beside() as bench:
+        assert not bench.start(Command((program,)), keeps_detached=True).error
+        said, wait_status = bench.rest()
+
+    assert wait_status == status << 8
+    assert repr(program) in said.decode()
+
+
+@pytest.mark.parametrize("script", ["echo last; exec sleep 1000", "echo last; kill -KILL {task} $$"])
+def test_the_end_of_the_task_is_an_error_that_follows_the_output(script: str) -> None:
+    with beside() as bench:
+        bench.start(shell(script.format(task=bench.task.pid)), keeps_detached=True)
+        assert bench.read() == ExecResult(ID, "s", b"last\n")
+        bench.task.kill()
+
+        assert bench.read().error == TASK_ENDED
+
+
+@pytest.mark.slow
+def test_a_command_that_is_killed_alone_has_its_own_status() -> None:
+    with beside() as bench:
+        bench.start(shell("kill -KILL $$"), keeps_detached=True)
+
+        assert bench.read() == ExecResult(ID, "s", wait_status=signal.SIGKILL)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stream", [1, 2])
+def test_output_that_follows_the_commands_exit_arrives(stream: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.exec_sessions.session.LINGER_S", 10 * PATIENCE_S)
+    late = f"while kill -0 $$ 2>/dev/null; do sleep 0.02; done; sleep 0.1; echo late >&{stream}"
+    with beside() as bench:
+        bench.start(shell(f"({late}) & exit 3"), keeps_detached=True)
+
+        assert bench.rest() == (b"late\n", 3 << 8)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("server", ["sleep 1000", "yes"])
+def test_a_command_that_leaves_a_server_behind_returns(server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.exec_sessions.session.LINGER_S", 0.05)
+    with beside() as bench:
+        bench.start(shell(f"{server} & exit 3"), keeps_detached=True)
+
+        assert bench.rest()[1] == 3 << 8
+
+
+def test_a_signal_is_delivered_although_a_hang_up_follows_at_once() -> None:
+    with beside() as bench:
+        bench.start(shell("trap '' HUP; echo $$ $PPID; exec sleep 1000"), keeps_detached=True)
+        command, supervisor = map(int, bench.read().data.split())
+
+        os.kill(supervisor, signal.SIGSTOP)  # so it finds the signal and the hang-up together
+        bench.ask(ControlExec(ID, "s", signal=signal.SIGTERM))
+        bench.session.close()
+        os.kill(supervisor, signal.SIGCONT)
+
+        until(lambda: not is_alive(command), "the command has got the signal")
 
 
 def test_a_task_outside_its_cgroup_or_in_unrecorded_namespaces_is_refused() -> None:

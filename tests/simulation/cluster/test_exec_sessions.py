@@ -1,4 +1,4 @@
-"""Exec sessions of a team: whose limit they count against, and input that overtakes itself."""
+"""Exec sessions of a team: whose limit they count against, how they end, and input that overtakes itself."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from mesos_actor.actors.agent_parts import exec_sessions
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.protocol.messages.exec_sessions import (
     BATCH_BYTES,
     MAX_WRITES,
@@ -39,7 +40,8 @@ class Scene:
         return ask(self.sim, principal, message, self.agent)
 
     def start(self, principal: str, name: str) -> Any:
-        return self.ask(StartExec(ID, name, self.task.container_id, Command(("cat",), input=True)), principal)
+        command = Command(("cat",), input=True)
+        return self.ask(StartExec(ID, name, self.task.container_id, command, keeps_detached=True), principal)
 
     def write_at_once(self, offsets: list[int]) -> list[ExecResult]:
         answers = []
@@ -93,3 +95,24 @@ def test_a_session_holds_no_more_than_its_windows() -> None:
     assert scene.ask(ReadExec(ID, "s", 0, BATCH_BYTES + 1)).reason == "invalid"
     answers = scene.write_at_once(list(range(1, MAX_WRITES + 2)))
     assert {answer.error for answer in answers} == {f"at most {MAX_WRITES} writes may wait for their answers"}
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_no_status_counts_as_the_commands_own_after_its_tasks_stop_signal(is_stopped: bool) -> None:
+    scene = Scene()
+    if is_stopped:
+        assert ask(scene.sim, "olga", KillByOperator(ID, scene.task.task_id, scene.task.framework_id)).ok
+        scene.sim.run(1)
+
+    scene.ask(WriteExec(ID, "s", 0))  # the command exits with 0
+    end = scene.ask(ReadExec(ID, "s", 0))
+
+    assert end.wait_status == (None if is_stopped else 0)
+    assert end.error.endswith("was killed by olga") == is_stopped
+
+
+def test_a_client_that_returns_after_its_session_has_timed_out_gets_an_error() -> None:
+    scene = Scene()
+    scene.sim.run(31)
+
+    assert "was silent for 30 s" in scene.ask(ReadExec(ID, "s", 0)).error

@@ -35,8 +35,8 @@ Writer = asyncssh.SSHWriter[bytes]
 LOCALHOST = ("localhost", "127.0.0.1", "::1")
 SERVER_VERSION = "OpenSSH_compatible mesos-actor"
 """Only a server with such a name is told that ssh cannot write its output. `ssh JOB.mesos yes | head` needs that."""
-FAILED = 255
-"""The status with which ssh reports its own failures."""
+FAILED = 125
+"""The status of a command that the cluster could not run to its end, as for `exec`."""
 
 
 async def serve_standard_streams(client: Client, task: TaskRow, tell: Callable[[str], None]) -> None:
@@ -122,6 +122,7 @@ class TaskServer(asyncssh.SSHServer):
         self._tunnels: dict[int, Tunnel] = {}
         self._tunnel_runs: set[asyncio.Task[None]] = set()
         self._opening = asyncio.Lock()
+        self._has_lost_agent = False
 
     def connection_made(self, conn: asyncssh.SSHServerConnection) -> None:
         self._connection = conn
@@ -153,6 +154,9 @@ class TaskServer(asyncssh.SSHServer):
             await asyncio.sleep(REPEAT_S)
             if self._channels:  # they end with the task, after their last output
                 continue
+            if self._has_lost_agent:
+                self._disconnect(f"the host of {self._task['task_id']} has stopped answering")
+                return
             with contextlib.suppress(Unavailable):  # sessions need no leader
                 current = await read_task(self._client, self._task["task_id"], self._task["framework_id"])
                 if (current is None or current["state"] in TERMINAL) and not self._channels:
@@ -190,9 +194,8 @@ class TaskServer(asyncssh.SSHServer):
         with contextlib.closing(channel), contextlib.suppress(ConnectionError, asyncssh.DisconnectError):
             try:
                 process.exit(await session.run(command, terminal))
-            except Unavailable as error:
-                self._disconnect(str(error))
             except MesosActorError as error:
+                self._has_lost_agent |= isinstance(error, Unavailable)  # to disconnect now would hide the status
                 write_error(f"mesos-actor: {error}\r\n".encode())
                 process.exit(FAILED)
 

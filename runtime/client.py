@@ -64,7 +64,7 @@ ASK_FIRST_S = 0.3
 ASK_AGAIN_S = 1.0
 MAX_ASK_AGAIN_S = 4.0
 """Timeouts of the first and of later attempts. After a timeout, the same or the next master is tried. A master that is
-there and stays silent gets ever more time, since each repetition would add to its work."""
+there and stays silent gets ever more time. The channel sends it the request only once (channels/unanswered.py)."""
 LOOK_AGAIN_S = 0.02
 """The retry delay if a master knows no leader, or names an unresponsive one. An election takes under a second."""
 NOT_NOW = ("deposed", "full", "unavailable")
@@ -303,11 +303,12 @@ class Client:
 
     async def _ask_within_timeout(self, message: Message, operation_id: OperationId) -> Message:
         upload_s = sum(map(len, getattr(message, "chunks", ()))) // UPLOAD_BYTES_PER_S  # of a job or a workdir
+        probe = Query(operation_id=new_id(), what="roles")
 
         async def ask(master: Address, wait_s: float) -> Message | None:
             if upload_s:  # upload only to a master that leads and responds
-                probe = Query(operation_id=new_id(), what="roles")
-                if not isinstance(reply := await self.ask(master, probe, probe.operation_id, wait_s), QueryResult):
+                reply = await self.ask(master, probe, probe.operation_id, wait_s)
+                if not isinstance(reply, QueryResult):
                     return reply
             return await self.ask(master, message, operation_id, wait_s + upload_s)
 

@@ -3,7 +3,8 @@
 An **account** is the unit of fairness: a client's or executor's principal with all its connections, or one
 node that holds the cluster's key.
 
-Accounts are served round-robin, so a heavy sender delays only itself. A frame's cost is its size plus
+Accounts are served round-robin, so a heavy sender delays only itself. While handling is slow, a user's next portion
+also waits until the previous one has been handled, so that daemons and other users never stand behind more. A frame's cost is its size plus
 `MESSAGE_COST_BYTES` per message. Pure: no socket, no clock.
 """
 
@@ -90,6 +91,8 @@ class Account(msgspec.Struct, eq=False):
     """The queued cost of each node."""
     messages: int = 0
     cost_bytes: int = 0
+    resume_at: int = 0
+    """The account is passed over until the process has handled this many messages in all."""
 
     def largest_sender(self) -> Node:
         """The node with the highest queued cost."""

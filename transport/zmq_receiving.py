@@ -60,6 +60,8 @@ MAX_DECODED_MESSAGES = 10_000
 """If an account has more messages in the intake, further ones wait encoded: the intake's limits count encoded bytes."""
 NO_BUDGET = 1 << 40
 """As a budget: read everything."""
+QUERIES = ("Query", "QueryHistory", "ReadJob")
+"""The classes of messages whose only effect is their answer. They are dropped if their sender has gone."""
 
 Admit = Callable[[bytes, zmq.Frame, Frame | Bulk], Connection | None]
 """`(routing id, part, frame)`: registers an inbound connection at its first frame; None if that is invalid."""
@@ -101,6 +103,10 @@ class Receiver:
         self.unreported: dict[Node, str] = {}
         #: Messages delivered per client and round; fewer while handling is slow.
         self._portion = PORTION
+        self._is_handling_slow = False
+        #: How many messages the process has handled at least, and the length of its inbox after the last delivery.
+        self._handled = 0
+        self._inbox_length = 0
         self._waiting: Callable[[], int] = lambda: 0
         self._urgent: frozenset[str] = frozenset()
         self._flush_handle: asyncio.Handle | None = None
@@ -358,16 +364,31 @@ class Receiver:
     def deliver_waiting(self, turn_ns: int = 0) -> None:
         """Deliver from the intake while there is room, a portion of each account at most. See transport.Regulated."""
         self._portion = max(1, self._portion // 2) if turn_ns > LONG_TURN_NS else min(PORTION, self._portion + 1)
+        if turn_ns:
+            self._is_handling_slow = turn_ns > LONG_TURN_NS
+        # The inbox also grows by local messages, but a turn handles at least one.
+        self._handled += max(self._inbox_length - self._waiting(), 1 if turn_ns else 0)
+        self._deliver_round()
+        self._inbox_length = self._waiting()
+
+    def _deliver_round(self) -> None:
         intake = self.intake
         for _ in range(min(len(intake.turns), self._state.settings.turn_messages)):
             if self._closed or not intake.turns or self._waiting() >= REFILL_BELOW:
                 return
+            account = intake.turns[0]
+            if account.resume_at > self._handled and self._waiting():
+                intake.turns.rotate(-1)
+                continue
+
             parcel, envelopes = intake.pop(self._portion)
             if parcel.is_link_loss:
                 self.unreported.pop(parcel.node, None)
                 self._on_link_lost(parcel.node)
             else:
                 self._deliver_all(parcel.node, parcel.principal, envelopes)
+                if self._is_handling_slow and not is_daemon(parcel.principal):
+                    account.resume_at = self._handled + self._waiting()
 
     def _deliver_soon(self) -> None:
         if self._intake_handle is None:
@@ -435,6 +456,9 @@ class Receiver:
                 continue
             if "/" in envelope.sender:
                 self._state.count("dropped.malformed", node=node)
+                continue
+            if node in self.unreported and type(envelope.message).__name__ in QUERIES:
+                self._counters["dropped.link-lost"] += 1
                 continue
             deliver(envelope.to, Address(f"{node}/{envelope.sender}"), principal, envelope.cause, envelope.message)
 

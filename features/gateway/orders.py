@@ -1,6 +1,7 @@
 """Orders: changes that HTTP clients request and the leader carries out.
 
-An order is retried under the same operation id until a leader answers, so it takes effect once.
+An order is retried under the same operation id until a leader answers, so it takes effect once. A leader that is only
+slow gets no copies, which would make it slower.
 """
 
 from __future__ import annotations
@@ -23,11 +24,13 @@ from ...protocol.messages.http import HttpRequest
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
 from ...protocol.senders import Sender
 from .answers import CallError, answer
-from .mirroring.mirror import Mirror
+from .mirroring.feed import Feed
 
 MAX_ORDERS = 10_000
 """Limit on messages that await the leader's answer; further requests get 503."""
 RETRY_US = 2 * SECOND_US
+LOST_US = 20 * SECOND_US
+"""An order is sent to the same leader again after this time, because a master forgets some when its term ends."""
 TIMEOUT_US = 60 * SECOND_US
 """Timeout of an order, after which the client gets 503."""
 STATUSES = {"unauthorized": 403, "conflict": 409, "full": 503, "unavailable": 503}
@@ -48,14 +51,17 @@ class _Order(Struct, eq=False):
     status_of: Callable[[str], int]
     waiting: dict[OperationId, Message] = {}
     problem: tuple[int, str] | None = None
+    contact: int = 0
+    """`Feed.contacts` when it was sent."""
+    repeat_at_us: int = 0
 
 
 class Orders:
-    """Tracks and retries pending orders. `leader` returns the leader's address, or an empty one."""
+    """Tracks and retries pending orders."""
 
-    def __init__(self, leader: Callable[[], Address], mirror: Mirror) -> None:
-        self._mirror = mirror
-        self._leader = leader
+    def __init__(self, feed: Feed) -> None:
+        self._mirror = feed.mirror
+        self._feed = feed
         self._orders: dict[OperationId, _Order] = {}
 
     def submit(
@@ -105,13 +111,19 @@ class Orders:
         self._send(ctx, order)
 
     def _send(self, ctx: Context, order: _Order) -> None:
-        leader = self._leader()
-        for message in order.waiting.values() if leader else ():
-            ctx.send(leader, message)
+        feed = self._feed
+        is_with_leader = order.contact == feed.contacts and ctx.now_us < order.repeat_at_us
+        if not feed.leader or is_with_leader:
+            return
+
+        order.contact = feed.contacts
+        order.repeat_at_us = ctx.now_us + LOST_US
+        for message in order.waiting.values():
+            ctx.send(feed.leader, message)
 
     @timer("orders")
     def retry(self, ctx: Context, _rest: str) -> None:
-        """Resend pending orders to the current leader, and fail those that timed out."""
+        """Send the pending orders that the current leader lacks, and fail those that timed out."""
         for order in dict.fromkeys(self._orders.values()):
             if ctx.now_us < order.deadline_us:
                 self._send(ctx, order)
@@ -134,7 +146,9 @@ class Orders:
         order = self._orders.get(message.operation_id)
         if order is None:
             return False
-        if message.reason not in ASK_ELSEWHERE:
+        if message.reason in ASK_ELSEWHERE:
+            order.repeat_at_us = 0
+        else:
             self._done(ctx, message.operation_id, (order.status_of(message.reason), message.text))
         return True
 

@@ -56,7 +56,7 @@ class MasterGateway(FeedActor):
 
     def __init__(self, settings: GatewaySettings) -> None:
         self.feed = Feed(settings.masters, Mirror(), self._tell, lambda: bool(self.streams.open), self._serve)
-        self.orders = Orders(lambda: self.feed.leader, self.feed.mirror)
+        self.orders = Orders(self.feed)
         self.streams = EventStreams(self.feed.mirror)
         self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname, settings.attributes)
         self.admission = Admission(lambda: self.feed.leader)

@@ -24,7 +24,7 @@ class PageServer(FeedActor):
 
     def __init__(self, masters: Sequence[Address], files: Mapping[str, bytes], read_only: bool = False) -> None:
         self.feed = Feed(masters, Mirror(as_client=True), lambda _ctx, _events: None, lambda: False, self._serve)
-        self.orders = Orders(lambda: self.feed.leader, self.feed.mirror)
+        self.orders = Orders(self.feed)
         self.page = Page(self.feed, None if read_only else self.orders, files)
         self.refusal = ""
         """Why the leader last refused to be watched."""

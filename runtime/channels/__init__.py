@@ -29,7 +29,8 @@ class Channel(Protocol):
         """End all links."""
 
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
-        """Send `message` and return the answer with `operation_id`; None on timeout, or if the link is lost."""
+        """Send `message` and return the answer with `operation_id`; None on timeout, or if the link is lost.
+        After a timeout, a master is not sent the same request again, and its late answer counts (unanswered.py)."""
 
     async def sleep(self, seconds: float) -> None:
         """Let this time pass."""

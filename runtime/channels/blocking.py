@@ -27,6 +27,7 @@ from ...transport.key_ring import KeyRing
 from ...transport.security import Keys
 from ...transport.zmq_context import close_context
 from . import Channel, Report
+from .unanswered import UnansweredRequests
 
 if TYPE_CHECKING:
     import asyncio
@@ -36,7 +37,7 @@ T = TypeVar("T")
 CONNECT_S = 0.25
 """How long a name may take to resolve, and a TCP connection to stand."""
 SILENT_S = 5.0
-"""After so long without an answer that was due, the network may have changed under a connection."""
+"""After so long without an answer that was due, not even to a ping, the network may have changed under a connection."""
 FRESH_KEYS_S = 1.0
 """From this age on, the channel looks for changed keys before each request."""
 
@@ -80,6 +81,7 @@ class BlockingChannel:
             self._ring = KeyRing(keys, lambda error: report("keys_unusable", {"error": str(error)}))
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._links: dict[Node, _Link] = {}
+        self._unanswered = UnansweredRequests()
         self._list_changes = 0
         self._keys_due_s = time.monotonic() + FRESH_KEYS_S
         self._full: tuple[asyncio.Runner, Channel] | None = None
@@ -141,23 +143,39 @@ class BlockingChannel:
         is_rekeyed = self._ring and time.monotonic() > self._keys_due_s and self._ring.refresh()
         if node in _troubled or actor_of(to) != "master" or is_rekeyed:
             raise _Trouble
+
+        pending, must_send = self._unanswered.begin(to, asked, time.monotonic())
+        if pending.answer is not None:
+            return pending.answer
+
         if (link := self._links.get(node)) is None:
             link = self._links[node] = _Link(self._context, node, self._ring)
             batch.add("masters", "masters", "", WatchMasters())
-        batch.add("master", "client", "", message)
+        if must_send:
+            batch.add("master", "client", "", message)
+        else:
+            batch.ping = True  # a slow master answers it at once, so the request keeps its place in the queue
         link.send(batch)
+
         while answers := link.receive(deadline_s):
             for listed in answers:
                 if isinstance(listed, MasterList) and listed.changes > self._list_changes:
                     self._list_changes = listed.changes
                     with contextlib.suppress(MesosActorError):  # it cannot be stored, but serves this process
                         self._masters.learn_names(listed.names, listed.removed)
+            found = None
             for answer in answers:
                 # A peer that could not decode the request refuses without an operation id.
                 is_unread = isinstance(answer, Refused) and answer.about == type(message).__name__
                 answered = getattr(answer, "operation_id", None)
                 if answered == asked or (is_unread and answered == ""):
-                    return answer
+                    found = found or answer
+                elif answered:
+                    self._unanswered.store_answer(node, answered, answer)
+            if found is not None:
+                return found
+
+        self._unanswered.keep(to, message, asked, pending, time.monotonic())
         return None
 
 
@@ -201,6 +219,7 @@ class _Link:
                 self.is_up = True
                 self._is_connected = True
                 self._silent_s = 0.0
+                began_s = time.monotonic()
                 frame, _unknown_to_us = read_frame(self._socket.recv())
                 if frame.notice:
                     raise _Trouble

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, nullcontext
@@ -26,6 +27,7 @@ from ...transport.zmq import ZmqTransport
 from ..logs import Log
 from ..loop import Runtime
 from . import Report
+from .unanswered import UnansweredRequests
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (
@@ -133,6 +135,7 @@ class _Answers:
     def __init__(self) -> None:
         #: operation -> (target node, future of its answer, which is None if the link is lost)
         self._waiting: dict[OperationId, tuple[Node, asyncio.Future[Message | None]]] = {}
+        self._unanswered = UnansweredRequests()
         self._outlet: Outlet | None = None
 
     def start(self, outlet: Outlet) -> None:
@@ -143,14 +146,22 @@ class _Answers:
 
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
         assert self._outlet is not None, "asked before the client was entered"
+        pending, must_send = self._unanswered.begin(to, operation_id, time.monotonic())
+        if pending.answer is not None:
+            return pending.answer
+
         future: asyncio.Future[Message | None] = asyncio.get_running_loop().create_future()
         self._waiting[operation_id] = node_of(to), future
         try:
-            self._outlet.send(to, message)
+            if must_send:
+                self._outlet.send(to, message)
             while timeout_s > 0 and not future.done():
                 await asyncio.wait([future], timeout=min(timeout_s, TICK_S))
                 timeout_s -= TICK_S
-            return future.result() if future.done() else None
+            if future.done():
+                return future.result()
+            self._unanswered.keep(to, message, operation_id, pending, time.monotonic())
+            return None
         finally:
             self._waiting.pop(operation_id, None)
 
@@ -161,12 +172,19 @@ class _Answers:
         if isinstance(message, Refused) and not message.operation_id and len(self._waiting) == 1:
             # A peer that could not decode the request refuses without an operation id.
             operation_id = next(iter(self._waiting))
-        _, future = self._waiting.get(operation_id, ("", None)) if operation_id else ("", None)
+        if not operation_id:
+            return
+
+        there, future = self._waiting.get(operation_id, ("", None))
+        # The request may wait at another master by now, for whose answer this master's refusal must not pass.
+        if there != node_of(sender) and self._unanswered.store_answer(node_of(sender), operation_id, message):
+            return
         if future is not None and not future.done():
             future.set_result(message)
 
     def on_link_lost(self, node: Node) -> None:
         """End the pending requests to `node`, which will get no answer. See ports.LinkListener."""
+        self._unanswered.forget_link(node)
         for there, future in self._waiting.values():
             if there == node and not future.done():
                 future.set_result(None)

@@ -10,9 +10,19 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, Term, address
+from mesos_actor.protocol.ids import (
+    AgentId,
+    ContainerId,
+    ExecutorId,
+    FrameworkId,
+    OperationId,
+    Principal,
+    Term,
+    address,
+)
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.messages.http import FrameworkCall
+from mesos_actor.protocol.messages.questions import Query
 from mesos_actor.protocol.messages.scheduler import FromExecutor, Refused, Teardown
 from mesos_actor.transport import zmq_sending
 from mesos_actor.transport.codec import (
@@ -22,7 +32,7 @@ from mesos_actor.transport.codec import (
     Batch,
     encode_header,
 )
-from mesos_actor.transport.intake import MESSAGE_COST_BYTES
+from mesos_actor.transport.intake import MESSAGE_COST_BYTES, PORTION
 from mesos_actor.transport.security import CLUSTER, Keys
 from mesos_actor.transport.settings import TransportSettings
 from mesos_actor.transport.zmq_receiving import Receiver
@@ -301,3 +311,53 @@ def test_executors_that_read_nothing_share_one_limit(
         world.loop.run_until_complete(asyncio.sleep(0.001))
 
     assert agent.transport.counters["cut_off"] > 0
+
+
+def test_the_queries_of_a_client_that_has_gone_are_dropped_but_not_its_requests(
+    world: ZmqWorld, keys: Keys, bob: Keys
+) -> None:
+    master, client = world.listening(keys), world.end(bob)
+    connected(world, client, master)
+    del master.delivered[:]
+    busy = Busy(master)
+    request = Teardown(FrameworkId("job"))
+    for message in (Query(OperationId("q"), "roles"), request):
+        client.send(address(master.node, "master"), message)
+    world.run_until(lambda: master.transport.waiting_messages == 2)
+
+    client.transport.close()
+    world.run_until(lambda: bool(master.transport._receiver.unreported))
+    busy.waiting = 0
+    world.run_until(lambda: bool(master.lost))
+
+    assert [found.message for found in master.delivered] == [request]
+
+
+def test_at_a_slow_process_nobody_stands_behind_more_than_a_portion_of_a_user(
+    world: ZmqWorld, keys: Keys, bob: Keys
+) -> None:
+    master, user, agent = world.listening(keys), world.end(bob), world.end(keys)
+    connected(world, user, master)
+    connected(world, agent, master)
+    del master.delivered[:]
+    handled = 0
+    master.transport.regulate(lambda: len(master.delivered) - handled, frozenset())
+
+    def run_slow_turn() -> None:
+        nonlocal handled
+        handled = min(handled + 1, len(master.delivered))
+        master.transport.deliver_waiting(100_000_000)
+        world.loop.run_until_complete(asyncio.sleep(0))
+
+    run_slow_turn()
+    send_frame(world, user, 200)
+    world.run_until(lambda: master.transport.crowded)
+    for _ in range(50):
+        run_slow_turn()
+    agent.send(address(master.node, "master"), Ping(Term(7)))
+    world.run_until(lambda: master.delivered[-1].principal == CLUSTER)
+
+    assert len(master.delivered) - handled <= PORTION + 1
+    for _ in range(200):
+        run_slow_turn()
+    assert len(master.delivered) == 201

@@ -48,6 +48,8 @@ class Feed:
         self.mirror = mirror
         self.leader = Address("")
         """The leader's address; empty while no master answers."""
+        self.contacts = 0
+        """How often a leader was found. What was sent before the latest time may be lost."""
         self._search = LeaderSearch(masters)
         self._on_events = on_events
         self._is_streamed = is_streamed
@@ -112,6 +114,7 @@ class Feed:
             return
         if not self.leader:
             self.leader = sender
+            self.contacts += 1
             self._search.found()
         self._is_repeated = False
         events = self.mirror.apply(message)

@@ -472,7 +472,7 @@ class HistoryPort:
     def _on_read(self, request: ReadHistory | FindJobs) -> None:
         key = (request.client, request.query.operation_id)
         if key in self._queries:
-            return  # a client repeats its query until it has an answer
+            return  # a client has repeated its query
         query = _Query(request, self._pulls + 1, self._outlet.now_us())
         own = sum(query.request.principal == request.principal for query in self._queries.values())
         if own >= MAX_QUERIES_PER_PRINCIPAL or len(self._queries) >= MAX_QUERIES:

@@ -7,10 +7,13 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.page.tiles import SAMPLE_US
+from mesos_actor.protocol.ids import Address, node_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import OnBehalf
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 from tests.actors.master_world import task
-from tests.features.gateway.gateway_cluster import Cluster
+from tests.features.gateway.gateway_cluster import MASTER, Cluster
 
 
 @pytest.fixture
@@ -191,6 +194,28 @@ def test_an_order_is_said_again_until_a_leader_answers(cluster: Cluster) -> None
     assert answer.exchange == exchange  # type: ignore[attr-defined]
     assert answer.status == 200  # type: ignore[attr-defined]
     assert cluster.ask("/weights").text == '[{"role":"w","weight":2.0}]'
+
+
+@pytest.mark.parametrize("is_link_lost", [True, False])
+def test_a_slow_leader_gets_a_request_once_for_each_connection(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, is_link_lost: bool
+) -> None:
+    copies: list[Message] = []
+    deliver = cluster.world.deliver
+
+    def hold_requests(sender: Address, message: Message) -> None:
+        if isinstance(message, OnBehalf):
+            copies.append(message)
+        else:
+            deliver(sender, message)
+
+    monkeypatch.setattr(cluster.world, "deliver", hold_requests)
+    cluster.begin("/weights", b'[{"role":"w","weight":2}]', "PUT")
+    if is_link_lost:
+        cluster.lose_link(node_of(MASTER))
+    cluster.advance(15_000)
+
+    assert len(copies) == (2 if is_link_lost else 1)
 
 
 def test_an_order_that_nobody_answers_is_given_up(cluster: Cluster) -> None:

@@ -18,6 +18,7 @@ from typing import Any, ClassVar, Protocol, TypeVar
 
 import msgspec
 
+from ..protocol.backlog import UserBacklog
 from ..protocol.ids import Address, Node, Principal
 from ..protocol.messages.base import Message, Record
 from ..protocol.ownership import LOCAL
@@ -117,6 +118,8 @@ class Context:
     """Converts `now_us` and earlier times for people, in case the host's clock was set since this process began."""
     backlog_us: Callable[[], int] = lambda: 0
     """For how long received messages may have waited for this process. A client's own queue does not count."""
+    user_backlog: Callable[[], UserBacklog] = UserBacklog
+    """The clients' own queues."""
     principal: Principal = LOCAL
     cause: str = ""
     effects: list[Effect] = field(default_factory=list)

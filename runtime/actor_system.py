@@ -36,6 +36,7 @@ from ..actors.actor import (
     WatchLink,
 )
 from ..actors.wall_clock import WallClock
+from ..protocol.backlog import UserBacklog
 from ..protocol.errors import ConfigError, InternalError, LocalError, MesosActorError, StorageError
 from ..protocol.ids import Address, Node, local
 from ..protocol.messages.base import Message, Record
@@ -123,6 +124,10 @@ class ActorSystem(ABC):
     def _backlog_us(self) -> int:
         """See Context.backlog_us."""
         return 0
+
+    def _user_backlog(self) -> UserBacklog:
+        """See Context.user_backlog."""
+        return UserBacklog()
 
     @abstractmethod
     def _now_us(self) -> int: ...
@@ -262,6 +267,7 @@ class ActorSystem(ABC):
         cell.ctx = Context(spec.name, self._node(), self._now_us(), rng, recovered, self._sometimes(spec.name))
         cell.ctx.origin_of = self._origin_of
         cell.ctx.backlog_us = self._backlog_us
+        cell.ctx.user_backlog = self._user_backlog
         cell.ctx.wall_clock = self.wall_clock
         try:
             cell.actor = spec.factory()

@@ -80,6 +80,7 @@ NOT_ADMITTED = (
     "the master does not know our key: ask an operator for an invitation if the key has expired, was revoked or "
     "never admitted (masters that have restarted know it only once a majority runs)"
 )
+SEE_STATUS = "see: mesos-actor status --timeout 1m"
 HOLD_S = 2.0
 """How long the leader may hold a query back. That also delays noticing a leader that has hung."""
 POLL_S = 0.2
@@ -125,8 +126,9 @@ class Client:
         self._leader = self.masters[0]
         #: The transport's latest report, used to explain a timeout.
         self._reported = ""
-        #: Whether a master that does not lead has answered during the latest search, which is still unsuccessful.
-        self._heard_follower = False
+        #: The masters that do not lead and have answered during the latest search, which is still unsuccessful, and the
+        #: leader that each has named last.
+        self._referrals: dict[Address, Address] = {}
         self._has_met_leader = False
         #: The masters that take no connection, with the cause.
         self._absent: dict[Address, str] = {}
@@ -281,6 +283,10 @@ class Client:
                 tell_once(f"{self.hint()} (trying for {self.timeout_s:g} s)")
         return answer
 
+    def was_absent(self, to: Address) -> bool:
+        """Whether `ask` has just failed because nothing takes connections at this address."""
+        return to in self._absent
+
     def _is_nobody_there(self) -> bool:
         return self._absent.keys() >= set(self.masters)
 
@@ -341,7 +347,7 @@ class Client:
         search.found()
         attempt = 0
         patiences_s: dict[Address, Backoff[float]] = {}
-        self._heard_follower = False
+        self._referrals = {}
         while (left_s := deadline - time.monotonic()) > 0:
             patience_s = patiences_s.setdefault(search.current, Backoff(ASK_AGAIN_S, MAX_ASK_AGAIN_S))
             wait_s = ASK_FIRST_S if attempt < len(self.masters) else patience_s.next()
@@ -350,17 +356,19 @@ class Client:
                 patience_s.reset()
 
             if answer is None:
+                if search.current in self._referrals.values():  # it may have been elected since its refusal
+                    self._referrals.pop(search.current, None)
                 search.lost()
                 search.advance()
             elif not isinstance(answer, Refused) or answer.reason not in ASK_ELSEWHERE:
                 if attempt or search.current != self._leader:
                     self.leader_searches += 1
                 self._leader = search.current
-                self._heard_follower = False
+                self._referrals = {}
                 self._has_met_leader = True
                 return search.current, answer
             else:
-                self._heard_follower = True
+                self._referrals[search.current] = answer.leader
                 if not search.follow(answer.leader):
                     search.advance()
                     await self.sleep(min(LOOK_AGAIN_S, left_s))
@@ -371,9 +379,18 @@ class Client:
         if event in ("handshakes_failed", "refused.by-peer"):  # what follows from them must not hide them
             self._reported = event
 
+    def _silent_leader(self) -> Address:
+        """The master that others have named as the leader, unless it is gone or has denied that; otherwise empty."""
+        for leader in self._referrals.values():
+            if leader and leader not in self._referrals and not self._channel.is_absent(node_of(leader)):
+                return leader
+        return Address("")
+
     def hint(self) -> str:
         """A likely explanation for a timeout."""
-        if self._heard_follower:
+        if leader := self._silent_leader():
+            return slow_leader_text(name_of(leader))
+        if self._referrals:
             return "a master answers but does not lead: does a majority run? See: mesos-actor masters"
         if self.keys is not None and self.keys.is_stand_in:
             return f"{self._absent[self.masters[0]]}; or {ASK_FOR_INVITATION}" if self._is_nobody_there() else NO_KEY
@@ -386,7 +403,15 @@ class Client:
             return NOT_ADMITTED
         if self._is_nobody_there():
             return self._absent[self.masters[0]]
+        for master in self.masters:
+            if self._channel.is_connected(node_of(master)):
+                return f"{name_of(master)} takes connections, but is slow or frozen; {SEE_STATUS}"
         return "is its host up, and does a firewall let us through?"
+
+
+def slow_leader_text(leader: str) -> str:
+    """Explain the silence of the master at `host:port`, which the other masters follow."""
+    return f"{leader} leads, but is slow or cut off from here; {SEE_STATUS}"
 
 
 def _why_absent(master: str) -> str:

@@ -8,7 +8,7 @@ import asyncio
 import math
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 
 import msgspec
 
@@ -28,7 +28,7 @@ from ..protocol.messages.raft import (
     TransferLeadership,
 )
 from ..protocol.messages.scheduler import OperationResult, Refused
-from .client import ASK_AGAIN_S, Client, new_id
+from .client import ASK_AGAIN_S, Client, new_id, slow_leader_text
 from .config_values import MAX_MASTERS, name_of
 
 DESCRIBE_S = 2.0
@@ -47,6 +47,8 @@ class MasterStatus(msgspec.Struct, frozen=True):
     problem: str = ""
     """`no answer`, or the text of its refusal."""
     has_refused: bool = False
+    is_absent: bool = False
+    """Whether nothing takes connections there."""
 
 
 class RegistryText(msgspec.Struct, frozen=True):
@@ -112,7 +114,9 @@ async def _describe(client: Client, name: str) -> MasterStatus:
     answer = await client.ask(_registry(name), message, message.operation_id, _patience_s(client))
     if isinstance(answer, MemberDescription):
         return MasterStatus(answer.name, answer)
-    return MasterStatus(name, None, "no answer" if answer is None else _words(answer), has_refused=answer is not None)
+    if answer is None:
+        return MasterStatus(name, None, "no answer", is_absent=client.was_absent(_registry(name)))
+    return MasterStatus(name, None, _words(answer), has_refused=True)
 
 
 def _words(answer: Message) -> str:
@@ -132,6 +136,16 @@ def leader_of(standings: Iterable[MasterStatus]) -> MemberDescription | None:
     return max(leaders, key=lambda leader: leader.origin.term, default=None)
 
 
+def silent_leader_text(standings: Collection[MasterStatus]) -> str:
+    """Explain why no leader has answered, if a master follows one that may be slow; otherwise empty."""
+    silent = {other.name for other in standings if not (other.description or other.has_refused or other.is_absent)}
+    for standing in standings:
+        member = standing.description
+        if member and member.state == "follower" and name_of(member.leader) in silent:
+            return slow_leader_text(name_of(member.leader))
+    return ""
+
+
 # -- leadership transfer --------------------------------------------------------------------------------------------
 
 
@@ -139,9 +153,11 @@ async def transfer(client: Client, to: str = "") -> str:
     """Transfer leadership to `to` (`host:port`; empty: the most up-to-date master) and return the new leader's name.
     Raises InvalidInput with the leader's reason, Unavailable if no leader is known before or afterwards."""
     deadline = time.monotonic() + client.timeout_s
-    before = leader_of(await describe(client))
+    standings = await describe(client)
+    before = leader_of(standings)
     if before is None:
-        raise Unavailable("no master leads now, so that there is nothing to transfer; see: mesos-actor masters")
+        no_leader = "no master leads now, so that there is nothing to transfer; see: mesos-actor masters"
+        raise Unavailable(silent_leader_text(standings) or no_leader)
     message = TransferLeadership(new_id(), to)
     answer = await client.ask(_registry(before.name), message, message.operation_id, client.timeout_s)
     if answer is None:

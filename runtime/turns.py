@@ -20,6 +20,7 @@ from msgspec import Struct
 
 from ..actors.actor import Send
 from ..actors.wall_clock import WallClock
+from ..protocol.backlog import UserBacklog
 from ..protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
 from ..protocol.ids import Address, Node, Principal, actor_of, address, local, node_of
 from ..protocol.messages.base import Message
@@ -446,6 +447,9 @@ class MessageLoop(ActorSystem):
         in_inbox_ns = now_ns - self._marked_ns if self._marked_messages > 0 else 0
         in_transport_us = 0 if self._regulated is None else self._regulated.backlog_us()
         return max(in_inbox_ns // 1_000, in_transport_us)
+
+    def _user_backlog(self) -> UserBacklog:
+        return UserBacklog() if self._regulated is None else self._regulated.user_backlog()
 
     def wall_clock(self) -> WallClock:
         return self._clock_watch.look()

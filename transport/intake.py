@@ -4,8 +4,8 @@ An **account** is the unit of fairness: a client's or executor's principal with 
 node that holds the cluster's key.
 
 Accounts are served round-robin, so a heavy sender delays only itself. While handling is slow, a user's next portion
-also waits until the previous one has been handled, so that daemons and other users never stand behind more. A frame's cost is its size plus
-`MESSAGE_COST_BYTES` per message. Pure: no socket, no clock.
+also waits until the previous one has been handled, so that daemons and other users never stand behind more.
+A frame's cost is its size plus `MESSAGE_COST_BYTES` per message. Pure: no socket, no clock.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from itertools import islice
 
 import msgspec
 
+from ..protocol.backlog import UserBacklog
 from ..protocol.ids import Node, Principal
 from ..protocol.ownership import AGENT_PRINCIPAL, SCHEDULERS_PRINCIPAL
 from .codec import Envelope
@@ -60,13 +61,14 @@ def room_for(principal: Principal) -> int:
 class Parcel:
     """The undelivered part of a frame from `node`. A parcel created without envelopes is a link-loss event."""
 
-    __slots__ = ("_rest", "cost_bytes", "is_link_loss", "left", "node", "principal")
+    __slots__ = ("_rest", "cost_bytes", "is_link_loss", "left", "node", "principal", "queued_us")
 
     def __init__(
         self, node: Node, principal: Principal, envelopes: Sequence[Envelope | msgspec.Raw] = (), size_bytes: int = 0
     ) -> None:
         self.node = node
         self.principal = principal
+        self.queued_us = 0
         self.left = len(envelopes)
         self.is_link_loss = not envelopes
         self.cost_bytes = size_bytes + MESSAGE_COST_BYTES * self.left
@@ -111,6 +113,8 @@ class Intake:
         self._accounts: dict[str, Account] = {}
         #: Each account of a daemon -> since when it has had parcels queued, the earliest first.
         self._daemons_since_us: OrderedDict[str, int] = OrderedDict()
+        #: Since when some other account has had parcels queued without a break.
+        self._users_since_us = 0
 
     @property
     def daemons_since_us(self) -> int | None:
@@ -121,6 +125,18 @@ class Intake:
     def messages(self) -> int:
         """The number of queued messages."""
         return sum(account.messages for account in self._accounts.values())
+
+    def user_backlog(self, now_us: int) -> UserBacklog:
+        """Sum up the queues of all who are no daemons. This visits each of their connections."""
+        users = [account for account in self.turns if account.name not in self._daemons_since_us]
+        if not users:
+            return UserBacklog()
+
+        oldest_us = min(parcels[0].queued_us for account in users for parcels in account.nodes.values())
+        messages = sum(account.messages for account in users)
+        heaviest = max(users, key=lambda account: account.messages)
+        lasting_us = now_us - self._users_since_us
+        return UserBacklog(lasting_us, now_us - oldest_us, messages, heaviest.name, heaviest.messages)
 
     def get(self, name: str) -> Account | None:
         """The named account; None if it has nothing queued."""
@@ -139,6 +155,9 @@ class Intake:
             self.turns.append(account)
             if is_daemon(parcel.principal):
                 self._daemons_since_us[name] = now_us
+            elif len(self._accounts) == len(self._daemons_since_us) + 1:
+                self._users_since_us = now_us
+        parcel.queued_us = now_us
         account.nodes.setdefault(parcel.node, deque()).append(parcel)
         account.messages += parcel.left
         account.costs_bytes[parcel.node] = account.costs_bytes.get(parcel.node, 0) + parcel.cost_bytes

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol, runtime_checkable
 
+from ..protocol.backlog import UserBacklog
 from ..protocol.ids import Address, Node, Principal
 from ..protocol.messages.base import Message
 
@@ -57,6 +58,10 @@ class Regulated(Protocol):
 
     def backlog_us(self) -> int:
         """For how long a master, an agent or a scheduler process has had messages waiting here without a break."""
+        ...
+
+    def user_backlog(self) -> UserBacklog:
+        """The messages of everybody else that wait here."""
         ...
 
     def deliver_waiting(self, turn_ns: int = 0) -> None:

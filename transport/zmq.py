@@ -167,6 +167,7 @@ class ZmqTransport:
         self._guard = BufferGuard(state, limit, self._refuse, relayed_bytes)
         self.regulate = self._receiver.regulate
         self.backlog_us = self._receiver.backlog_us
+        self.user_backlog = self._receiver.user_backlog
         self.deliver_waiting = self._receiver.deliver_waiting
         self._context: Context = zmq.Context()
         self._context.set(_ZERO_COPY_RECV, 0)  # else a frame of a few bytes can keep a whole receive buffer

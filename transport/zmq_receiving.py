@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 import zmq
 
+from ..protocol.backlog import UserBacklog
 from ..protocol.errors import PeerError
 from ..protocol.ids import Address, Node, Principal, address
 from ..protocol.job_keys import acting_as
@@ -131,6 +132,10 @@ class Receiver:
         if self.unread and self._daemons_lead > 0:  # what waits in ZeroMQ is probably like what has come from there
             since_us = min(since_us, self._unread_since_us)
         return now_us - since_us
+
+    def user_backlog(self) -> UserBacklog:
+        """See transport.Regulated."""
+        return self.intake.user_backlog(monotonic_us())
 
     # -- sockets -------------------------------------------------------------------------------------------------------
 

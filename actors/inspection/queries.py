@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from ...protocol.backlog import UserBacklog
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, Role, TaskId, Term, dns_name, id_number
 from ...protocol.messages.access import AccessRule
@@ -99,6 +100,7 @@ class View(msgspec.Struct, frozen=True):
     wall_clock: WallClock = WallClock()
     behind_since_us: int = 0
     """Since when the leader has been behind with its messages; 0: it keeps up."""
+    user_backlog: Callable[[], UserBacklog] = UserBacklog
 
     def possible_hosts(self) -> list[PossibleHosts]:
         return [] if self.supply is None else self.supply.possible_hosts()

@@ -201,6 +201,7 @@ class Operators(TermPart):
             outage_until_us=self.failures.outage_until_us,
             wall_clock=ctx.wall_clock(),
             behind_since_us=self.lag.lasting_since_us(ctx),
+            user_backlog=ctx.user_backlog,
         )
 
     @handles(Query, sender=Sender.ANYBODY)

@@ -8,14 +8,19 @@ from ...protocol.ids import node_of
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.values import Condition
 from ..inspection.queries import View
+from ..leader_state.lag import BEHIND_US, CALM_US
 from ..wall_clock import MIN_STEP_US
 from .problem import Problem, command, sentence
+
+HEAVY_USER = "heavy-user"
+"""The kind of problem that names a user, and so is not for everybody's eyes."""
+HEAVY_MESSAGES = 10
+"""A user with fewer waiting messages is not named as a cause of the backlog."""
 
 
 def of_masters(view: View) -> Iterator[Problem]:
     """Yield a problem for each condition that the leader's registry reports, for its backlog, and for its clock."""
-    if view.behind_since_us:
-        yield _of_backlog(view)
+    yield from _of_backlogs(view)
     if abs(view.wall_clock.ahead_us) >= MIN_STEP_US:
         yield _of_clock_jump(view)
     for condition in view.conditions:
@@ -37,16 +42,39 @@ def of_masters(view: View) -> Iterator[Problem]:
         )
 
 
-def _of_backlog(view: View) -> Problem:
+def _of_backlogs(view: View) -> Iterator[Problem]:
+    users = view.user_backlog()
+    do_users_wait = users.lasting_us >= CALM_US and users.longest_wait_us >= BEHIND_US
+    if view.behind_since_us:
+        text = "Messages come faster than the master handles them. Running tasks go on, but submissions and starts are "
+        yield _of_backlog(text + "slower.", view.behind_since_us)
+    elif do_users_wait:
+        wait_s = round(users.longest_wait_us / 1_000_000)
+        text = f"Commands come faster than the master answers them, and wait for up to {wait_s} s. "
+        yield _of_backlog(text + "Hosts and running jobs do not wait behind them.", view.now_us - users.lasting_us)
+
+    may_be_named = view.viewer.sees_all or view.viewer.person == users.heaviest
+    if do_users_wait and users.heaviest_messages >= HEAVY_MESSAGES and may_be_named:
+        yield Problem(
+            kind=HEAVY_USER,
+            severity="warning",
+            title=f"{users.heaviest} asks the leading master most",
+            text=f"{users.heaviest_messages:,} of the {users.messages:,} waiting requests of users are from "
+            f"{users.heaviest}. Users are served in turn, so that delays mainly this user.",
+            remedy="Look for scripts of this user that ask in a loop, and give them a pause.",
+            since_us=view.now_us - users.lasting_us,
+        )
+
+
+def _of_backlog(text: str, since_us: int) -> Problem:
     return Problem(
         kind="master-behind",
         severity="warning",
         title="The leading master is behind",
-        text="Messages come faster than the master handles them. Running tasks go on, but submissions and starts are "
-        "slower.",
+        text=text,
         remedy="If this lasts, give the master a core of its own, or combine short jobs into arrays.",
         command=command("masters"),
-        since_us=view.behind_since_us,
+        since_us=since_us,
     )
 
 

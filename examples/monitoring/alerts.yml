@@ -28,8 +28,10 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: No master leads
-          description: Tasks keep running, but none is launched. Start a majority of the masters, or repair their network.
+          summary: No leading master answers
+          description: >-
+            Tasks keep running. The command says whether a master leads and is slow. If none leads, no task is launched:
+            start a majority of the masters, or repair their network.
           command: mesos-actor masters
 
       - alert: MesosActorTargetDown

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
+from ...actors.problems.masters import HEAVY_USER
 from ...protocol.messages.events import ROLE_EVENT_KINDS
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.messages.watching import TaskRow
@@ -52,7 +53,7 @@ class Scene(Struct):
         """Yield the problems or events that name no framework, or one that may be seen."""
         self.scanned += len(rows)
         if self.visibility.key:  # not all roles are visible
-            rows = [row for row in rows if row.get("kind") not in ROLE_EVENT_KINDS]
+            rows = [row for row in rows if row.get("kind") not in (*ROLE_EVENT_KINDS, HEAVY_USER)]
         return (row for row in rows if not row.get("framework_id") or self.visibility.sees(row["framework_id"]))
 
 

@@ -38,3 +38,7 @@ class Channel(Protocol):
     def is_absent(self, node: Node) -> bool:
         """Whether the latest attempt to connect to `node` found nobody there."""
         ...
+
+    def is_connected(self, node: Node) -> bool:
+        """Whether a link to `node` is up."""
+        ...

@@ -113,6 +113,11 @@ class BlockingChannel:
     def is_absent(self, node: Node) -> bool:
         return self._full is not None and self._full[1].is_absent(node)
 
+    def is_connected(self, node: Node) -> bool:
+        if self._full:
+            return self._full[1].is_connected(node)
+        return node in self._links and self._links[node].is_up
+
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
         if self._full is None:
             try:

@@ -94,6 +94,9 @@ class LoopedChannel:
     def is_absent(self, node: Node) -> bool:
         return self._transport.is_absent(node)
 
+    def is_connected(self, node: Node) -> bool:
+        return self._transport.connected_at(node, but=()) == node
+
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
         if to.endswith(("/master", "/registry")):
             self._list.watch(to)  # now, because a command may end with the answer

@@ -6,6 +6,7 @@ import asyncio
 import itertools
 from collections.abc import Mapping
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -95,6 +96,29 @@ def test_without_a_leader_all_are_asked_until_the_time_is_over(monkeypatch: pyte
 
     assert answer is None
     assert {A, B} == set(asked)
+
+
+@pytest.mark.parametrize(
+    ("answers", "said"),
+    [
+        ({A: None, B: refers_to(A), C: refers_to(A)}, "10.0.0.1:5050 leads, but is slow"),
+        ({A: None, B: refers_to(A), C: refers_to()}, "10.0.0.1:5050 leads, but is slow"),
+        ({A: refers_to(C), B: None, C: None}, "10.0.0.3:5050 leads, but is slow"),
+        ({A: None, B: refers_to(), C: None}, "does a majority run?"),
+        ({A: refers_to(), B: refers_to(A), C: None}, "does a majority run?"),
+    ],
+)
+def test_a_slow_leader_is_not_called_a_missing_majority(
+    monkeypatch: pytest.MonkeyPatch, answers: Mapping[Address, Message | None], said: str
+) -> None:
+    readings_s = itertools.count(step=0.1)
+    monkeypatch.setattr("mesos_actor.runtime.client.time", SimpleNamespace(monotonic=lambda: next(readings_s)))
+    channel = Mock(sleep=AsyncMock(), is_absent=lambda _node: False)
+    client = Client((A, B, C), None, timeout_s=2, channel=lambda *_: channel)
+
+    asked_by(client, answers)
+
+    assert said in client.hint()
 
 
 def test_a_large_job_is_uploaded_once_and_only_to_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -114,6 +114,28 @@ def test_an_answer_counts_that_came_while_the_client_waited_for_another(attempts
     asyncio.run(play())
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("way", ["ask", "call"])
+def test_a_single_master_that_is_slow_is_not_called_unreachable(attempts: list[Address], way: str) -> None:
+    async def explain_silence(client: Client) -> str:
+        await client.query("roles")
+        assert await client.ask(client.masters[0], QUERY, QUERY.operation_id, 0.01) is None
+        return client.hint()
+
+    async def play() -> None:
+        master = SlowMaster()
+        try:
+            asking = asyncio.create_task(asyncio.to_thread(getattr(master.connection, way), explain_silence))
+            await until(lambda: master.queries)
+            master.answer(0)
+
+            assert "takes connections, but is slow" in await asking
+        finally:
+            master.transport.close()
+
+    asyncio.run(play())
+
+
 def seconds_of_sending(to: Address, step_s: int = 1) -> list[int]:
     """When a request is sent whose caller asks in vain for three minutes."""
     unanswered = UnansweredRequests()

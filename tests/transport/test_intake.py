@@ -7,11 +7,13 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mesos_actor.protocol.backlog import UserBacklog
 from mesos_actor.protocol.ids import Node, Principal, Term
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.ownership import SCHEDULERS_PRINCIPAL
 from mesos_actor.transport.codec import Envelope
 from mesos_actor.transport.intake import LONG_PARCEL_BYTES, PORTION, SCHEDULERS_PORTIONS, Intake, Parcel
+from mesos_actor.transport.security import CLUSTER
 
 BOB = Principal("bob")
 
@@ -34,6 +36,20 @@ def test_a_short_question_waits_for_one_portion_of_everybody_else() -> None:
 
     assert [found.node for found, _ in taken] == ["peer:f", "peer:a"]
     assert len(taken[0][1]) == PORTION
+
+
+def test_the_backlog_of_users_names_the_heaviest_and_leaves_daemons_out() -> None:
+    intake = Intake()
+    intake.add("tcp://agent:1", Parcel(Node("tcp://agent:1"), CLUSTER, parcel("", 0, 50).pop(50), 50), now_us=0)
+    assert intake.user_backlog(5) == UserBacklog()
+
+    intake.add("carol", parcel("peer:c", 0, 1), now_us=10)
+    for number in range(3):
+        intake.add("bob", parcel(f"peer:{number}", 0, 1), now_us=20)
+    assert intake.user_backlog(100) == UserBacklog(90, 90, 4, "bob", 3)
+
+    intake.drop("carol", Node("peer:c"))
+    assert intake.user_backlog(100) == UserBacklog(90, 80, 3, "bob", 3)
 
 
 def test_the_connections_of_one_account_take_turns_within_it() -> None:

@@ -312,7 +312,9 @@ class _Invited(Client):
         try:
             return (await self.order(Join(new_id(), public, socket.gethostname()))).data
         except Unanswered:
-            if self._heard_follower:
+            if leader := self._silent_leader():
+                raise Unanswered(f"{name_of(leader)} leads, but is slow or cut off from here; run this again") from None
+            if self._referrals:
                 raise Unanswered("the masters have no leader; run this again once a majority of them is up") from None
             where = ", ".join(map(name_of, self.masters))
             silent = f"no master answers at {where}; check the network and run this again, or name one with --masters"

@@ -16,7 +16,7 @@ from ....runtime.client import new_id
 from ....runtime.config_values import host_and_port, join_host_port, name_of
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
-from ....runtime.registry_client import MasterStatus, describe, leader_of
+from ....runtime.registry_client import MasterStatus, describe, leader_of, silent_leader_text
 from ...terminal.listing import listing
 from ..exit_status import Exit
 from ..options import CLUSTER, SLOW_CLUSTER, SLOWEST_CLUSTER, AsJson, Subcommands, is_typed
@@ -69,7 +69,8 @@ def show_masters(context: typer.Context, cluster: Connection = CLUSTER, as_json:
             since = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(row["condition_since_us"] / 1_000_000))
             note(f"{row['master']}: {condition} (since {since})")
     if not any(row["leads"] for row in rows):
-        fail("no master leads now: a majority of all masters must run and reach one another", Exit.AWAY)
+        no_leader = "no master leads now: a majority of all masters must run and reach one another"
+        fail(silent_leader_text(standings) or no_leader, Exit.AWAY)
 
 
 def _refuse_options_before(context: typer.Context) -> None:

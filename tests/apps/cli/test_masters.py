@@ -292,6 +292,18 @@ def test_no_leader_is_a_failure_that_shows_what_there_is(cli: Cli, replicas: Rep
     assert "no master leads now: a majority" in ended.err
 
 
+@pytest.mark.parametrize("words", [(), ("transfer",)])
+def test_a_slow_leader_is_not_called_a_missing_majority(
+    cli: Cli, replicas: Replicas, monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...]
+) -> None:
+    answer = replicas.answer
+    monkeypatch.setattr(replicas, "answer", lambda name, message: None if name == "h1:5050" else answer(name, message))
+    ended = cli("masters", *words, "--masters", ",".join(NAMES))
+
+    assert ended.status == 69, ended
+    assert "h1:5050 leads, but is slow" in ended.err and "majority" not in ended.err
+
+
 def test_a_deposed_leader_is_not_taken_for_the_leader(cli: Cli, replicas: Replicas) -> None:
     replicas.state["h2:5050"] = "leader"
     replicas.term["h1:5050"] = 2

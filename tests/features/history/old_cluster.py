@@ -184,6 +184,9 @@ class _SimChannel:
     def is_absent(self, node: Node) -> bool:
         return False
 
+    def is_connected(self, node: Node) -> bool:
+        return False
+
 
 def type_command(sim: SimCluster, line: str, principal: str = "ann") -> Typed:
     """Run a command of mesos-actor, without that first word, or one of Slurm's."""

@@ -26,7 +26,7 @@ function legend(ui) {
 
 function needs() {
   const { problems: known, problem_count } = model.summary;
-  if (!known) return html`<h1>${model.hasLeader ? "Asking the leader …" : "No master leads"}</h1>`;
+  if (!known) return html`<h1>${model.hasLeader ? "Asking the leader …" : "No leading master answers"}</h1>`;
   const [urgent, later] = ["critical", "warning"].map((severity) => known.filter((one) => one.severity === severity));
   const title = urgent.length ? `${plural(urgent.length, "problem needs", "problems need")} you now` : later.length ? plural(later.length, "warning") : "No problems";
   return html`<h1>${title}</h1>
@@ -99,7 +99,7 @@ export function overview(ui) {
     <section class="picture" aria-label="All hosts">
       <header><h2>${plural(model.hosts.length, "host")}</h2>
         <p>${plural(tasks, "task uses", "tasks use")} ${share} % of the</p>${resourceChips(ui)}
-        <p class="leads"><a href="#/masters">${model.hasLeader ? html`${sign("leader")} ${leader} leads` : html`${sign("critical")} no master leads`}</a></p></header>
+        <p class="leads"><a href="#/masters">${model.hasLeader ? html`${sign("leader")} ${leader} leads` : html`${sign("critical")} no leader answers`}</a></p></header>
       ${legend(ui)}${map(`Map of ${plural(model.hosts.length, "host")}`)}
     </section>
     ${useChart(ui)}
@@ -222,7 +222,7 @@ export function masters() {
   const needed = Math.floor(all.length / 2) + 1;
   return page(
     "masters",
-    model.hasLeader ? `${model.summary.leader} leads` : "No master leads",
+    model.hasLeader ? `${model.summary.leader} leads` : "No leading master answers",
     all.length ? `${answering} of ${plural(all.length, "master")} answering, ${needed} needed` : "",
     problemsOf((one) => one.kind.startsWith("master-")),
     all.length ? table("Masters", heads, all.map(row)) : html`<p class="hint">Terms and lag are shown once a master answers. Masters tell them only to the cluster's key.</p>`,

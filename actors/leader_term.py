@@ -211,7 +211,7 @@ class LeaderTerm:
     def end(self, ctx: Context, refused: Refused) -> None:
         """End the term: notify all pending requesters and connected peers at once, and cancel all timers."""
         self.registry.give_up(ctx)
-        self.operators.give_up(ctx)
+        self.operators.give_up(ctx, refused)
         self.composition.emit("term_ended", ctx)
         self.kills.give_up(ctx, refused)
         self.operations.give_up(ctx, refused)

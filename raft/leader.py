@@ -74,7 +74,7 @@ class Leadership:
 
     @property
     def transferring(self) -> bool:
-        """Whether a leadership transfer is in progress, during which proposals are refused."""
+        """Whether a leadership transfer is in progress, during which proposals are held back."""
         return self._transfer is not None
 
     @property

@@ -203,6 +203,8 @@ class RegistryPort:
         self._location = location
         #: index -> (term, operation, requester) of proposals in the log
         self._pending: dict[int, tuple[int, OperationId, Address]] = {}
+        #: The proposals that wait for the end of a leadership transfer, with their senders.
+        self._held: list[tuple[Address, Propose]] = []
         self._notified: Message | None = None
         """The last notification sent to the master: Leading or Following."""
         self._led_in = 0
@@ -412,6 +414,7 @@ class RegistryPort:
         if isinstance(self._notified, Leading) and self.replica.engine.others and self.room.must_step_down():
             self._notified = Following(self._notified.term, NOBODY)
             self._pending.clear()
+            self._held.clear()
             self._outlet.send(self._master, self._notified)
         self._report_conditions()
         if not self._settling:
@@ -452,6 +455,7 @@ class RegistryPort:
             self._log("registry_member", disk=replica.members.identity.storage_id[:8])
         self._persist_identity()
         self._propose_founding()
+        self._propose_held()
         self._notify_master()
         self._publish_list()
         if (cluster := replica.machine.state.cluster) is not None:
@@ -557,9 +561,10 @@ class RegistryPort:
         elif message.term != term:
             text = f"Proposed in term {message.term}, but it is term {term}"
             self._refuse(sender, message.operation_id, "stale-term", text)
-        elif replica.leadership.transferring or len(self._pending) >= MAX_PENDING:
-            text = f"{len(self._pending)} proposals wait, or the lead is being given away; ask again"
-            self._refuse(sender, message.operation_id, "full", text)
+        elif len(self._pending) + len(self._held) >= MAX_PENDING:
+            self._refuse(sender, message.operation_id, "full", f"{MAX_PENDING} proposals wait; ask again")
+        elif replica.leadership.transferring or self._held:
+            self._held.append((sender, message))
         else:
             proposal = proposal_of(message, replica.members.version)
             data = encode_proposal(proposal)
@@ -567,6 +572,20 @@ class RegistryPort:
                 self._refuse(sender, message.operation_id, "invalid", problem)
             else:
                 self._pending[replica.submit(data)] = (term, message.operation_id, sender)
+
+    def _propose_held(self) -> None:
+        """Propose what has waited for a transfer that failed. After a successful one, the master's term ends, and the
+        master sends its clients to the next leader."""
+        leadership = self.replica.leadership
+        if not self._held or (leadership.ready and leadership.transferring):
+            return
+
+        held = self._held
+        self._held = []
+        if leadership.ready:
+            for sender, message in held:
+                self._on_propose(sender, message)
+            leadership.flush()
 
     def _release_error(self, command: Command) -> str | None:
         """Why the command would shut out a master of the previous release, or None."""
@@ -623,7 +642,7 @@ class RegistryPort:
         cluster = replica.machine.state.cluster
         told = self._notified
         if replica.leadership.ready and cluster is not None and not replica.members.identity.founding:
-            again = told is None and any(term == engine.term for term, _, _ in self._pending.values())
+            again = told is None and (self._held or any(term == engine.term for term, _, _ in self._pending.values()))
             if not again and (not isinstance(told, Leading) or told.term != engine.term):
                 leading = Leading(
                     Term(engine.term), cluster.cluster_id, replica.machine.state.records(), replica.ahead_us

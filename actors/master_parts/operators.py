@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from ...protocol.ids import Address, FrameworkId, OperationId, id_number
 from ...protocol.messages.clients import Instruct, Query, QueryResult, SetRoleWeight
 from ...protocol.messages.containers import ReportCondition
 from ...protocol.messages.registry import Committed, SetWeight, WeightRecord
-from ...protocol.messages.scheduler import Instruction, InstructionDone, OperationResult
+from ...protocol.messages.scheduler import Instruction, InstructionDone, OperationResult, Refused
 from ...protocol.senders import Sender
 from ..access.authorizer import is_control, is_open_to_leaver, is_read
 from ..access.principal_limits import frameworks_of_team
@@ -163,12 +165,12 @@ class Operators(TermPart):
             return ""
         return access.refusal_text(principal, framework.info, "kill", "exec")
 
-    def give_up(self, ctx: Context) -> None:
-        """Leadership is lost: notify the senders of pending instructions."""
+    def give_up(self, ctx: Context, refused: Refused) -> None:
+        """Leadership is lost: refer the senders of pending instructions to the next leader."""
         text = "This master no longer leads: whether the job got this is not known"
         for asked in self.instructions.values():
             for operation_id, asker in asked.items():
-                ctx.send(asker, OperationResult(operation_id, ok=False, reason="unavailable", text=text))
+                ctx.send(asker, replace(refused, reason="deposed", text=text, operation_id=operation_id))
 
     @handles(InstructionDone, sender=Sender.FRAMEWORK)
     def on_instruction_done(self, ctx: Context, framework: FrameworkEntry, message: InstructionDone) -> None:

@@ -139,10 +139,9 @@ def test_an_operator_who_waits_for_a_framework_is_answered_when_the_lead_is_lost
 
     depose(world)
 
-    result = world.one(CLI, OperationResult)
+    result = world.one(CLI, Refused)
     assert OperationId("i") == result.operation_id
-    assert not result.ok
-    assert result.reason == "unavailable"
+    assert result.reason == "deposed"
 
 
 def test_a_reelected_leader_makes_all_peers_register_again() -> None:

@@ -18,7 +18,7 @@ DOCS = ROOT / "docs"
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
 def test_systemd_accepts_the_units(tmp_path: Path) -> None:
-    for unit in (ROOT / "deploy" / "systemd").iterdir():
+    for unit in (ROOT / "deploy" / "systemd").glob("*.service"):
         text = re.sub(r"(?<=[=-])/(usr/)?bin/(mesos-actor|kill)", sys.executable, unit.read_text())
         (tmp_path / unit.name).write_text(text)
 

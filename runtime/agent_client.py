@@ -460,10 +460,18 @@ async def read_usage(client: Client, agent: Address) -> list[JsonObject] | None:
             return rows
 
 
+class AgentRefused(MesosActorError):
+    """An agent has refused a session's request. `reason` is that of the message Refused, such as `full`."""
+
+    def __init__(self, text: str, reason: str = "") -> None:
+        super().__init__(text)
+        self.reason = reason
+
+
 def result_of(answer: Message | None) -> ExecResult | None:
     """Return the agent's result, or None if the answer is none. Raises MesosActorError for a refusal."""
     if isinstance(answer, Refused):
-        raise MesosActorError(f"the agent refused: {answer.text}")
+        raise AgentRefused(f"the agent refused: {answer.text}", answer.reason)
     if not isinstance(answer, ExecResult):
         return None
     if answer.error:

@@ -552,7 +552,16 @@ def _order_for(request: Start, entry: TaskRun | Executor, launch: LaunchContaine
     """Return what the port `exec` is to do. Raises ExecRefused."""
     if isinstance(request, StartExec):
         launch = _with_command(launch, request.command)
-        return SpawnExec(NO_ID, request.session, launch, entry.pid, request.terminal, nested_id, request.keeps_detached)
+        return SpawnExec(
+            NO_ID,
+            request.session,
+            launch,
+            entry.pid,
+            request.terminal,
+            nested_id,
+            request.keeps_detached,
+            request.command.cwd,
+        )
 
     if isinstance(request, StartForward):
         task = _command_task(entry)
@@ -611,8 +620,10 @@ def _check_signal(number: int) -> None:
 
 
 def _with_command(launch: LaunchContainer, asked: Command) -> LaunchContainer:
-    if asked != Command(asked.argv, asked.shell, asked.env, input=asked.input):
-        raise ExecRefused("invalid", "command: only arguments and environment may be set; the rest is the task's")
+    if asked != Command(asked.argv, asked.shell, asked.env, cwd=asked.cwd, input=asked.input):
+        raise ExecRefused(
+            "invalid", "command: only arguments, environment and directory may be set; the rest is the task's"
+        )
     own = launch.command
     return replace(
         launch, command=replace(own, argv=asked.argv, shell=asked.shell, env=own.env | asked.env, input=asked.input)

@@ -88,6 +88,8 @@ class CommandResult(msgspec.Struct, frozen=True):
     """How often the command was tried. Launches that are known not to have started it do not count."""
     statistics: Statistics | None = None
     """The CPU time and peak memory, if the agent measures them."""
+    evicted: bool = False
+    """Whether the cluster has KILLED it for a preemption, a drain or a host's stop, so that it is not at fault."""
 
     @property
     def ok(self) -> bool:

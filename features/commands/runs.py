@@ -132,7 +132,10 @@ def result_of(status: Status, hostname: str) -> CommandResult:
             message = f"{status.state.lower()} on {hostname}: {message}"
     elif status.state is TaskState.KILLED:
         state = CommandState.KILLED
-    return CommandResult(state, message, exit_status, status.signal, reason, statistics=status.statistics)
+    evicted = state is CommandState.KILLED and status.killed_by in EVICTORS
+    return CommandResult(
+        state, message, exit_status, status.signal, reason, statistics=status.statistics, evicted=evicted
+    )
 
 
 def end_of_command(attempt: Attempt, status: Status) -> AttemptEnd:

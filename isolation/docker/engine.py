@@ -339,9 +339,13 @@ class Engine:
             return str(found["Driver"]) if found["Name"] == name else ""
         return ""
 
-    def start_exec(self, engine_id: str, argv: list[str], env: list[str], terminal: bool) -> Exec:
+    def start_exec(
+        self, engine_id: str, argv: list[str], env: list[str], terminal: bool, cwd: str | None = None
+    ) -> Exec:
         """Start a command in a container. Its streams have no timeout."""
-        made = self._call(lambda: self._api.exec_create(engine_id, argv, stdin=True, tty=terminal, environment=env))
+        made = self._call(
+            lambda: self._api.exec_create(engine_id, argv, stdin=True, tty=terminal, environment=env, workdir=cwd)
+        )
         self._upgraded = self._call(lambda: self._api.exec_start(made["Id"], tty=terminal, socket=True))
         stream: socket.socket = getattr(self._upgraded, "_sock", self._upgraded)
         stream.settimeout(None)

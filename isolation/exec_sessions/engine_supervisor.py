@@ -63,7 +63,8 @@ class _Session:
         self._task = pidfd_open(container.pid)
         if self._has_terminal:
             tty.setraw(0, termios.TCSANOW)  # the engine's terminal does the echoing and the line editing
-        started = engine.start_exec(self._engine_id, plan["argv"], plan["env"], self._has_terminal)
+        cwd = plan["asked_cwd"] if plan.get("asked_cwd", "").startswith("/") else None
+        started = engine.start_exec(self._engine_id, plan["argv"], plan["env"], self._has_terminal, cwd)
         self._id, self._stream, self._output = started
 
     def run(self, agent: int) -> int | str:
@@ -99,6 +100,8 @@ class _Session:
         with contextlib.suppress(ProcessLookupError):
             if is_in_container(self._pid, self._engine_id):
                 os.killpg(self._pid, number)
+        if number == signal.SIGKILL:
+            self._kill_session()
 
     def _kill_session(self) -> None:
         """The engine makes the command a session leader, so the session id also finds a shell's jobs."""

@@ -25,11 +25,19 @@ from ..confinement import privileges
 from ..confinement.syscalls import CLONE_NEWPID, CLONE_NEWUSER, PR_SET_DUMPABLE, PR_SET_PDEATHSIG, prctl, setns
 from ..confinement.terminal import take_control
 from ..launcher.cgroup_members import write_file
-from ..launcher.process_tree import children_of, descendants_of, kill_descendants, reap_child, signal_if_same, stat_of
+from ..launcher.process_tree import (
+    children_of,
+    descendants_of,
+    kill_descendants,
+    reap_child,
+    signal_if_same,
+    signal_session,
+    stat_of,
+)
 from ..launcher.program import UMASK
 from ..launcher.spawn import DEFAULT_PATH, bind_to_processors, enter_cgroup, execute, resolve
 from ..portable_calls import pidfd_open
-from ..spawn_errors import SpawnError, error_text
+from ..spawn_errors import SpawnError, error_text, step
 
 PR_SET_CHILD_SUBREAPER = 36
 MAX_ERROR_BYTES = 1_000
@@ -136,6 +144,9 @@ def _become_command(plan: dict[str, Any], task: int, report: int) -> NoReturn:
             _enter_nested_sandbox(plan["nested_sandbox"])
         else:
             os.chdir(plan["cwd"])
+        if directory := plan.get("asked_cwd"):
+            with step(f"enter the directory {directory!r}"):
+                os.chdir(directory)
         os.umask(plan["umask"])  # only now, so that the agent can read a nested sandbox
         _execute(plan)
     except (SpawnError, OSError, ValueError) as error:
@@ -232,6 +243,8 @@ def _wait(command: int, task: int, agent: int) -> int | None:
             if not number:
                 return None
             os.killpg(command, number[0])
+            if number[0] == signal.SIGKILL:  # `timeout` and a shell's jobs have process groups of their own
+                signal_session(command, signal.SIGKILL)
 
 
 def _kill_descendants() -> None:

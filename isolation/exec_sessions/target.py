@@ -83,10 +83,13 @@ class Targets:
         """Return the plan of engine_supervisor.py. Raises CommandError."""
         if spawn.nested_id:
             raise CommandError("the task runs in Docker Engine, which has no nested containers; use a session")
+        if spawn.cwd not in ("", ".") and not spawn.cwd.startswith("/"):
+            raise CommandError("cwd: the task runs in Docker Engine; give an absolute path")
         command = spawn.launch.command
         env = {name: value for name, value in command.env.items() if name not in environment.RESERVED}
         env |= {environment.EXECUTOR_KEY: "", environment.EXECUTOR_TOKEN: ""}  # the engine would pass them on
         return {
+            "asked_cwd": spawn.cwd,
             "name": self.engine_name(spawn.launch),
             "argv": argv_of(command),
             "env": [f"{name}={value}" for name, value in env.items()],
@@ -175,6 +178,7 @@ class Targets:
             "argv": argv_of(command),
             "env": environment_of(replace(spawn.launch, secrets=secrets), sandbox, context.env, context.defaults),
             "cwd": context.confine.get("cwd") or directory_of(command, sandbox) or sandbox,
+            "asked_cwd": spawn.cwd,
             "nested_sandbox": sandbox if spawn.nested_id else "",
             "cgroup": target.cgroup and f"{target.cgroup}/cgroup.procs",
             "namespaces": _namespaces(target),

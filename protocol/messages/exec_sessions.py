@@ -37,7 +37,7 @@ class StartExec(Message, frozen=True):
     """A name that the client chooses, unique on the agent."""
     container_id: Id[ContainerId]
     command: Command
-    """Only `argv`, `shell`, `env` and `input` may be set; the rest is the task's."""
+    """Only `argv`, `shell`, `env`, `input` and `cwd` may be set; the rest is the task's. `cwd` is relative to its."""
     terminal: Window | None = None
     """None: the standard streams are pipes."""
     is_step: bool = False
@@ -152,6 +152,8 @@ class SpawnExec(Message, frozen=True):
     nested_id: str = ""
     """If set, the command's sandbox is `containers/<nested_id>` in the task's, and the output goes to files there."""
     keeps_detached: bool = False
+    cwd: str = ""
+    """The command's directory, absolute or relative to the task's."""
 
     @property
     def is_of_a_person(self) -> bool:

@@ -43,6 +43,8 @@ Request = StartExec | AttachContainer | ReadExec | WriteExec | ControlExec
 
 REPEAT_S = 5.0
 """Interval of keep-alives, and of repeats of an unanswered request. The agent waits six times as long."""
+SILENCE_S = 25.0
+"""How long a keep-alive is repeated. By then the agent has ended the silent session."""
 RECONNECT_S = 0.2
 BULK_BYTES = 2 << 10
 """After a piece of output of this size, more is expected, and is asked for ahead."""

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
-from collections.abc import AsyncIterator, Callable, Generator, Iterator
+from collections.abc import AsyncIterator, Callable, Generator, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from functools import partial
+from subprocess import CompletedProcess
 from typing import Any
 
 from ....actors.file_cursor import FileCursor
-from ....protocol.errors import InvalidInput, Unavailable
+from ....protocol.errors import InvalidInput, NotFound, Unavailable
 from ....protocol.messages.containers import STREAMS
+from ....protocol.messages.values import Command
 from ....runtime.agent_client import check_path
 from ....runtime.client_thread import promise
 from ...jobs.specs.fields import check_text
@@ -20,6 +23,7 @@ from ..reads import OutputCursor
 from ..results import CommandFailed, CommandLocation, CommandResult, CommandState
 from ..runs import Attempt, Chunk, CommandRun
 from ..scheduler import Kill, Read, Signal
+from .execs import ExecCall, Execs
 from .scheduler_thread import SchedulerThread
 
 MAX_PATH_CHARS = 1_000
@@ -31,8 +35,8 @@ OnOutput = Callable[[str, bytes], object]
 class CommandHandle:
     """One command on the cluster, as `Commands.start` returns it.
 
-    All methods may be called from any thread or event loop, and do not block. The futures cannot be cancelled; use
-    `kill`. Their callbacks run in the thread of `Commands`, and must not block.
+    All methods may be called from any thread or event loop, and do not block. Only the future of `exec` can be
+    cancelled; use `kill`. The futures' callbacks run in a thread of `Commands`, and must not block.
 
     Example:
         handle = commands.start(["sleep", "5"])
@@ -40,7 +44,7 @@ class CommandHandle:
         result = handle.done.result()  # or: await handle
     """
 
-    def __init__(self, run: CommandRun, thread: SchedulerThread) -> None:
+    def __init__(self, run: CommandRun, thread: SchedulerThread, execs: Execs) -> None:
         self.id = run.command_id
         """Unique in the cluster, and the id of the first attempt's task."""
         self.name = run.spec.name
@@ -54,6 +58,7 @@ class CommandHandle:
         self.done: Future[CommandResult] = promise()
         """The result, whatever happens. It is never an exception."""
         self._thread = thread
+        self._execs = execs
         self._run = run
 
     def __repr__(self) -> str:
@@ -98,6 +103,66 @@ class CommandHandle:
         if not 0 < number < signal.NSIG:
             raise InvalidInput(f"number: {number!r} is not a signal; give one such as signal.SIGINT")
         return self._thread.request(partial(Signal, self._run, int(number)), lambda _why: False)
+
+    def exec(
+        self,
+        command: str | Sequence[str],
+        *,
+        input: bytes = b"",
+        env: Mapping[str, str] | None = None,
+        cwd: str = ".",
+        timeout_s: float | None = None,
+        max_bytes: int = 16 << 20,
+        truncate: bool = False,
+    ) -> Future[CompletedProcess[bytes]]:
+        """Run a program inside the command's task, once that has started, like `subprocess.run` with captured output.
+
+        Example:
+            tests = handle.exec(["pytest", "-q"], cwd="project", timeout_s=600).result()
+
+        Args:
+            command: A list is the argument vector; a string runs through `/bin/sh -c`.
+            input: The program's standard input.
+            env: Variables to add to the task's.
+            cwd: The program's directory, absolute or relative to the task's.
+            timeout_s: The seconds from the program's start until it is killed with its processes, except those that
+                have called `setsid`. Cancelling the future does the same. None: no limit.
+            max_bytes: The most output to keep, for each of the two streams.
+            truncate: Keep the last `max_bytes` of a longer stream. Otherwise such a program is killed.
+
+        Returns:
+            A future of the program's own result. As in a shell, the status is 126 or 127 if the program cannot be
+            started. The future raises `subprocess.TimeoutExpired` after `timeout_s`, LocalError for too much output,
+            and another MesosActorError if the task does not run, is stopped or ends, or the cluster fails.
+
+        Raises:
+            InvalidInput: An argument is invalid.
+            LocalError: The `Commands` is closed.
+        """
+        is_shell = isinstance(command, str)
+        argv = (command,) if isinstance(command, str) else tuple(map(os.fspath, command))
+        variables = dict(env or {})
+        if not argv or not argv[0]:
+            raise InvalidInput("command: is empty; give a program")
+        if not all(isinstance(text, str) for text in (*argv, *variables, *variables.values())):
+            raise InvalidInput("command, env: give only strings")
+        if timeout_s is not None and not timeout_s > 0:
+            raise InvalidInput(f"timeout_s: {timeout_s!r} is not positive; give seconds, or None for no limit")
+        if max_bytes < 1:
+            raise InvalidInput(f"max_bytes: {max_bytes} is too small; give at least 1")
+
+        # The directory is never left out, so an agent of 0.6 refuses. Its statuses are not always the program's own.
+        program = Command(argv, is_shell, variables, cwd=os.fspath(cwd) or ".", input=bool(input))
+        self._thread.check_process()
+        return self._execs.start(self._locate, ExecCall(program, input, timeout_s, max_bytes, truncate))
+
+    async def _locate(self) -> CommandLocation:
+        await asyncio.wrap_future(self.started)
+        if self.done.done():
+            raise NotFound(f"exec: {self.id} has ended: {self.done.result().message}")
+        if self.state is not CommandState.RUNNING or self.location is None:
+            raise NotFound(f"exec: {self.id} is {self.state.lower()}, and does not run now")
+        return self.location
 
     def output(self, stream: str = "stdout", *, follow: bool = True) -> CommandOutput:
         """Read a file of the command, from the first byte of its latest attempt.
@@ -173,9 +238,11 @@ def _data_of(chunk: Chunk) -> bytes:
 class Listener:
     """Makes a command, and copies the scheduler's news of it to its `CommandHandle`; see `CommandListener`."""
 
-    def __init__(self, command_id: str, spec: TaskSpec, thread: SchedulerThread, on_output: OnOutput | None) -> None:
+    def __init__(
+        self, command_id: str, spec: TaskSpec, thread: SchedulerThread, execs: Execs, on_output: OnOutput | None
+    ) -> None:
         self.run = CommandRun(command_id, spec, self, STREAMS if on_output else ())
-        self.handle = CommandHandle(self.run, thread)
+        self.handle = CommandHandle(self.run, thread, execs)
         self._thread = thread
         self._on_output = on_output
 

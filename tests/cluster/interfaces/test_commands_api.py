@@ -29,7 +29,7 @@ def test_commands_on_a_real_cluster(two_agents: LocalCluster, monkeypatch: pytes
     """(One test, so that parallel workers do not each start a cluster.)"""
     monkeypatch.setenv("MESOS_ACTOR_MASTERS", two_agents.masters)
     monkeypatch.setenv("MESOS_ACTOR_KEY_DIR", str(two_agents.key_dir))
-    assert len(EXAMPLES) == 4
+    assert len(EXAMPLES) == 5
     for example in EXAMPLES:
         exec(example, {})  # noqa: S102
     _a_wrong_gang_queues_nothing()

@@ -22,6 +22,7 @@ from .....runtime.agent_client import agent_of
 from .....runtime.client import Client, new_id
 from ..exec_session import (
     REPEAT_S,
+    SILENCE_S,
     Notices,
     Request,
     SessionStreams,
@@ -33,9 +34,6 @@ from ..forwarding import CLOSE_S
 
 if TYPE_CHECKING:
     from .....protocol.rows.tasks import TaskRow
-
-SILENCE_S = 25.0
-"""How long a keep-alive is repeated. By then the agent has ended the silent session."""
 
 
 class ChannelSession:

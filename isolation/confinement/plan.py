@@ -69,8 +69,8 @@ class Confinement(msgspec.Struct, frozen=True, kw_only=True):
     """A container's confinement. It always has its own mount, pid, ipc and uts namespaces, no_new_privs, and
     Docker's system call filter."""
 
-    network: Literal["host", "none", "loopback", "join"] = "host"
-    """none: no device is up; loopback: 127.0.0.1 of its own; join: the namespace at `network_path`."""
+    network: Literal["host", "loopback", "join"] = "host"
+    """loopback: 127.0.0.1 of its own; join: the namespace at `network_path`."""
     network_path: str = ""
     root_ids: tuple[int, int] | None = None
     """If set, it gets a user namespace whose root is this user and group, which must be the agent's own."""
@@ -122,7 +122,7 @@ def fields_of(confinement: Confinement, machine: str = "") -> dict[str, Any]:
         raise InvalidInput(problem)
     cwd = plan.cwd or plan.sandbox_target
     fields: dict[str, Any] = {
-        "namespaces": ["mount", "pid", "ipc", "uts", *(("net",) if plan.network in ("none", "loopback") else ())],
+        "namespaces": ["mount", "pid", "ipc", "uts", *(("net",) if plan.network == "loopback" else ())],
         "joined": {"net": _path("network_path", plan.network_path)} if plan.network == "join" else {},
         "hostname": plan.hostname,
         "loopback": plan.network == "loopback" or None,

@@ -60,6 +60,10 @@ ENGINE_PAUSE_S = 1.0
 VANISHED_TRIES = 10
 """For so many delays after a container's process has gone, the engine may still come back and tell the exit code."""
 NOBODY = 65_534
+OPEN_NETWORK_WARNING = (
+    "Docker Engine runs the task, and there the network 'own' is the engine's bridge, which reaches other hosts; "
+    "for only a loopback, choose the network 'none'"
+)
 
 
 class WatchOptions(msgspec.Struct, frozen=True):
@@ -132,6 +136,8 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             node = None if disk is None else disk.path
             parameters = create_parameters(launch, image, self.sandbox, key, self.extra, pids_limit, node)
             self._check_volumes(launch, parameters)
+            if launch.command.container is not None and launch.command.container.network == "own":
+                add_warning(self.sandbox, OPEN_NETWORK_WARNING)
             parameters["HostConfig"]["Mounts"] += persistent_mounts(launch, self.sandbox)
             parameters["HostConfig"]["Mounts"] += mounted_secrets(launch, self.sandbox)
             self._stop_if_cancelled()

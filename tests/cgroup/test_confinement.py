@@ -309,9 +309,6 @@ def test_network_of_its_own_does_not_reach_the_hosts_loopback(launcher: Launcher
             launcher.run(whole(image, network="loopback"), script)[1]
             == "nc: can't connect to remote host (127.0.0.1): Connection refused\n1\n"
         )
-        text = launcher.run(whole(image, network="none"), script)[1]
-        assert "reached" not in text
-        assert "unreachable" in text
 
 
 def test_privileges_are_as_declared(launcher: Launcher, image: Path) -> None:
@@ -338,7 +335,7 @@ def test_ordinary_user_confines_and_is_limited(
     cgroup = tree.create("rootless", writes_of(Limits(mem_request_bytes=32 * MIB, cpus_limit_milli=900, pids_limit=20)))
     for path in (image, *image.rglob("*")):
         os.chown(path, NOBODY, NOBODY, follow_symlinks=False)
-    plan = whole(image, root_ids=(NOBODY, NOBODY), network="none")
+    plan = whole(image, root_ids=(NOBODY, NOBODY), network="loopback")
     entered = {"user": NOBODY, "cgroup": cgroup.procs_path}
 
     code, text = launcher.run(

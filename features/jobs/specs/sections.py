@@ -218,8 +218,8 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     """Paths of the host to mount, as `HOST:CONTAINER`, both absolute. Append `:ro` for read-only. With an image,
     `./FILE:CONTAINER` sends a file or directory of the submitting host along, and mounts it read-only."""
     network: str = "host"
-    """`host`: the host's. `bridge`: an address of its own, reached through `publish`. `own`: only loopback, or Docker
-    Engine's network. `none`: no network."""
+    """`host`: the host's. `bridge`: an address of its own, reached through `publish`. `none`: only a loopback of
+    its own. `own`: the same, but under Docker Engine the engine's open bridge."""
     pull: str = "missing"
     """When to pull the image: if it is `missing` on the host, `always` or `never`."""
     pull_secret: str = ""

@@ -73,7 +73,7 @@ class ContainerSpec(Value, frozen=True):
     network: str = "host"
     """`host`: the host's network. `bridge`: its own address on the agent's bridge, with full outbound access and
     inbound access through `ports`. `own`: a namespace with only loopback or, for type `docker`, the network that the
-    Engine provides. `none`: no network."""
+    Engine provides. `none`: always a namespace with only loopback."""
     pull: str = "missing"
     """When to pull the image: `missing` (if not yet on the agent), `always`, `never`."""
     read_only_root: bool = False

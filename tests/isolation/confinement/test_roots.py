@@ -278,6 +278,12 @@ def test_network_and_root_are_as_asked_for(bench: RootBench) -> None:
     assert bench.said(script, none, user="root").split() == ["1", "read-only"]
 
 
+@pytest.mark.parametrize("network", ["none", "own"])
+def test_a_closed_network_has_a_loopback_that_is_up_and_nothing_else(bench: RootBench, network: str) -> None:
+    script = "busybox ls /sys/class/net; cat /sys/class/net/lo/carrier"
+    assert bench.said(script, ContainerSpec(image=bench.image, network=network), user="root").split() == ["lo", "1"]
+
+
 def test_the_type_docker_needs_no_engine(bench: RootBench) -> None:
     assert bench.said("echo hello", ContainerSpec(bench.image, "docker"), user="root").split() == ["hello"]
 

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from mesos_actor.isolation.docker import container_thread
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
 from mesos_actor.isolation.docker.saved_states import COMPLETE_MARKER, load_states
+from mesos_actor.isolation.launcher.output_note import WARNINGS_NAME
 from mesos_actor.isolation.mount_table import Mount
 from mesos_actor.isolation.pipeline.fetch import Downloads
 from mesos_actor.isolation.pipeline.helper_process import FetchError
@@ -166,6 +167,19 @@ def test_standard_input_arrives_once_and_in_order(  # type: ignore[no-redef]
     assert answer.size_bytes == 0
     assert answer.closed is True
     assert "containers of type docker have an empty standard input" in answer.error
+
+
+@pytest.mark.parametrize("network", ["own", "none", "host"])
+def test_only_a_network_that_is_closed_elsewhere_and_open_here_gets_a_warning(
+    bench: Any, make_launch: MakeLaunch, network: str
+) -> None:
+    launch = make_launch(A, Command(("true",)))
+    assert launch.command.container is not None
+    container = replace(launch.command.container, network=network)
+    bench.send(replace(launch, command=replace(launch.command, container=container)))
+    bench.expect(ContainerExited, A)
+
+    assert (bench.sandbox(A) / WARNINGS_NAME).exists() == (network == "own")
 
 
 def test_output_is_whole_before_the_exit_is_reported(bench: Any, make_launch: MakeLaunch) -> None:

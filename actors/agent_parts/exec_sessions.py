@@ -67,6 +67,9 @@ STEPS_PER_CPU = 4
 """Sessions of steps that a task may have beside those, for each whole CPU."""
 MAX_STEP_SESSIONS = 1_024
 """Of all tasks."""
+MAX_PAID_SESSIONS = 1_024
+"""Of all tasks: the sessions that a task has paid for, one for each whole CPU and at least one. A team gets half of
+what the other teams leave. Further sessions count against the limits above."""
 MAX_ENDED = 1_000
 """Ended sessions whose exit status is kept."""
 MAX_PENDING_SIGNALS = 1_000
@@ -122,6 +125,8 @@ class ExecSession(msgspec.Struct):
     """Called once with `end`, whether or not a request is waiting."""
     is_step: bool = False
     """It counts against its task, and not against `account`."""
+    is_paid: bool = False
+    """The same, for a session that is no step; see MAX_PAID_SESSIONS."""
     run: TaskRun | None = None
     """Its task, until the session ends. None for an executor's container."""
     is_of_a_person: bool = False
@@ -251,6 +256,8 @@ class ExecSessions:
         session.has_missed_stop = bool(self._stop_cause(session))
         if isinstance(request, StartExec) and request.is_step and self._has_room_for_step(entry):
             session.is_step = True
+        elif self._has_paid_for(session):
+            session.is_paid = True
         else:
             self._check_room(session)
 
@@ -275,10 +282,22 @@ class ExecSessions:
         cpus = entry.task.resources.scalar("cpus") // 1_000
         return own < cpus * STEPS_PER_CPU and len(steps) < MAX_STEP_SESSIONS
 
+    def _has_paid_for(self, session: ExecSession) -> bool:
+        if session.run is None:
+            return False
+
+        paid = [other for other in self._running.values() if other.is_paid]
+        of_task = [other for other in paid if other.container_id == session.container_id]
+        alike = sum(other.is_forward == session.is_forward for other in of_task)
+        cpus = session.run.task.resources.scalar("cpus") // 1_000
+        accounts = (other.account for other in paid)
+        is_full = self._workload.access.is_full_for(session.account, len(paid), MAX_PAID_SESSIONS, accounts)
+        return alike < max(1, cpus) and not is_full
+
     def _check_room(self, session: ExecSession) -> None:
         """Forwards stay open for days and have no process, so they are counted apart from the other sessions."""
         team_of = self._workload.access.team_of
-        counted = [other for other in self._running.values() if not other.is_step]
+        counted = [other for other in self._running.values() if not (other.is_step or other.is_paid)]
         alike = [other for other in counted if other.is_forward == session.is_forward]
         of_team = [other for other in alike if team_of(other.account) == team_of(session.account)]
         own = [other for other in of_team if other.account == session.account]
@@ -290,7 +309,8 @@ class ExecSessions:
             ("all users together have", alike, MAX_SESSIONS),
         ):
             if len(held) >= limit:
-                raise ExecRefused("full", f"{holder} {limit} {what} on this host, which is the limit; end one")
+                text = f"{holder} {limit} {what} on this host beyond those of each task, which is the limit; end one"
+                raise ExecRefused("full", text)
 
     def _access_error(self, principal: Principal, entry: TaskRun | Executor) -> str | None:
         """Why the principal may not have a session in the container, or None. The container may be older than the

@@ -39,6 +39,8 @@ MAX_HOSTS = 3
 MAX_COMPARISONS = 20_000
 """Of hosts with constraints, for one request."""
 ANSWER_US = 10 * SECOND_US
+MAX_ASKED = 4
+"""The lookups of one team that an agent works on at a time. Others wait here, where ANSWER_US does not run yet."""
 REPEAT_PULL_US = 4 * SECOND_US
 """Each repeat of the order keeps the pull going, and is answered with its progress."""
 FORGET_US = 60 * SECOND_US
@@ -172,10 +174,22 @@ class ImageLookups(TermPart):
             agent = self.cluster.agents.get(lookup.agents[0])
             if agent is None or not agent.connected:
                 lookup.give_up_agent(lookup.error)
+            elif self._count_asked(ctx, lookup) >= MAX_ASKED:
+                lookup.began_us = ctx.now_us  # a lookup whose client still asks is not forgotten
+                return
             else:
                 agent.send_access(ctx, self.term.number, self.cluster.access)
                 ctx.send(agent.address, lookup.order)
                 lookup.asked_us = ctx.now_us
+
+    def _count_asked(self, ctx: Context, lookup: _Lookup) -> int:
+        """Count the open questions of the lookup's team to its next agent. One whose client has gone expires."""
+        team_of = self.cluster.access.team_of
+        return sum(
+            other.agents[0] == lookup.agents[0] and team_of(other.order.principal) == team_of(lookup.order.principal)
+            for other in self._lookups.values()
+            if other.asked_us is not None and not other.digest and ctx.now_us - other.asked_us <= ANSWER_US
+        )
 
     @handles(PullImage, sender=Sender.FRAMEWORK)
     def on_pull(self, ctx: Context, framework: FrameworkEntry, message: PullImage) -> None:

@@ -57,8 +57,8 @@ BURST_BYTES = 1 << 20
 MAX_WINDOW = 0xFFFF
 QUIET_S = 0.1
 """After so long without output, the reads that may not wait get empty pieces."""
-MAX_WAITING_CALLS = 256
-"""While this many wait for a tenant's thread, it gets no new session."""
+MAX_WAITING_CALLS = 2_048
+"""While this many wait for a tenant's thread, it gets no new session. A session that ends adds up to four."""
 T = TypeVar("T")
 
 
@@ -286,7 +286,7 @@ class Streams(ABC):
 
 PROGRAM = "from mesos_actor.isolation.exec_sessions.{} import main; main(*map(int, sys.argv[1:]))"
 MAX_PACKET_BYTES = 16 << 10
-MAX_THREADS = 1_408
+MAX_THREADS = 2_432
 """Limit on the threads of sessions. A thread outlasts its session while the user database does not answer."""
 THREAD_NAME = "exec-session"
 EXIT_WAIT_MS = 200

@@ -6,6 +6,7 @@ service's file a new version.
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
 POLL_S = 0.05
 MAX_REMEMBERED = 10_000
 """A program that names more tags than this looks them up anew."""
+MAX_OPEN_LOOKUPS = 8
+"""Of one job. Each polls the leader, so the program's other threads wait here."""
 SHORT_DIGEST_CHARS = len("sha256:") + 12
 
 Table = dict[str, Any]
@@ -49,6 +52,7 @@ class ImagePins:
         #: Each image as it was written -> as it is stored.
         self._pinned: dict[str, str] = {}
         self._has_failed = False
+        self._open_lookups = threading.Semaphore(MAX_OPEN_LOOKUPS)
 
     def pin_job(self, data: Table, shapes: Sequence[GroupShape]) -> Table:
         """Return a job's keys with pinned images. `shapes` are its checked tables; see `admission.shapes_of`."""
@@ -146,7 +150,7 @@ class ImagePins:
         )
         request = ResolveImage(new_id(), role, wanted, shape.needs(role).constraints, known_digest)
 
-        with activity(f"looking up {container.image}"):
+        with self._open_lookups, activity(f"looking up {container.image}"):
             while True:  # the leader gives each of a few hosts a deadline
                 answer = self._cluster.ask(lambda client: client.order(request))
                 if answer.data or answer.text:

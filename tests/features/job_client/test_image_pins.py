@@ -7,15 +7,17 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.master_parts.image_lookups import MAX_ASKED
 from mesos_actor.features.job_client.shell import image_pins
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.agents import LookUpImage
 from mesos_actor.protocol.messages.clients import ResolveImage
 from mesos_actor.protocol.messages.containers import FindDigest, ImageLookedUp
 from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.messages.values import ContainerSpec
 from mesos_actor.simulation.world.containers import FakeContainerizer
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import ask
@@ -70,6 +72,24 @@ def test_each_tag_of_a_group_is_looked_up_once_by_a_host_that_can(bench: Bench) 
 
     images = [shape.to_command().image for shape in (pinned, *pinned.members())]
     assert images == [f"app:1@{OLD}", f"tool@{NEW}", f"app:1@{OLD}", "app:1", "oci:/app", f"a@{NEW}"]
+
+
+def test_lookups_wait_for_a_busy_host_and_their_time_does_not_run_meanwhile(bench: Bench) -> None:
+    requests = [
+        ResolveImage(OperationId(str(number)), Role("ads"), ContainerSpec(f"app:{number}"))
+        for number in range(MAX_ASKED + 1)
+    ]
+    bench.digests = [*[None] * MAX_ASKED, NEW]
+    for request in requests:
+        ask(bench.sim, request)
+    bench.sim.run(1)
+    assert bench.digests == [NEW]
+
+    bench.sim.run(10)  # the other clients have gone
+    ask(bench.sim, requests[-1])
+    bench.sim.run(1)
+    answer: Any = ask(bench.sim, requests[-1])
+    assert answer.data.decode() == NEW
 
 
 def test_a_tag_is_refused_if_the_registry_denies_it_and_no_host_finds_it(bench: Bench) -> None:

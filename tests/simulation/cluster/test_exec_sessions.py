@@ -9,6 +9,8 @@ import pytest
 
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import exec_sessions
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.base import Message
@@ -23,6 +25,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
     WriteExec,
 )
 from mesos_actor.protocol.messages.values import Command
+from mesos_actor.testing import cluster
 from tests.protocol.access_rules import rule
 from tests.simulation.cluster.team_scene import ID, ask, task_of, teams
 
@@ -68,13 +71,14 @@ def test_sessions_count_by_person_and_then_by_team(monkeypatch: pytest.MonkeyPat
     assert ask(scene.sim, "cluster", ChangeAccess(ID, (rule("bob", rights="exec"),))).ok
     scene.sim.run(0.1)
 
+    assert not scene.start("alice", "first").error  # the task has paid for `s`
     assert not scene.start("alice", "second").error
     assert scene.start("alice", "third").text.startswith("user 'alice' has 2 sessions")
     assert not scene.start("bob", "his").error
     assert scene.start("bob", "more").text.startswith("the team has 3 sessions")
 
-    assert scene.ask(ControlExec(ID, "s", hang_up=True), "bob").reason == "unauthorized"
-    scene.ask(ControlExec(ID, "s", hang_up=True))
+    assert scene.ask(ControlExec(ID, "first", hang_up=True), "bob").reason == "unauthorized"
+    scene.ask(ControlExec(ID, "first", hang_up=True))
     assert not scene.start("bob", "more").error
 
 
@@ -116,3 +120,26 @@ def test_a_client_that_returns_after_its_session_has_timed_out_gets_an_error() -
     scene.sim.run(31)
 
     assert "was silent for 30 s" in scene.ask(ReadExec(ID, "s", 0)).error
+
+
+@pytest.mark.parametrize(("tasks", "cpus", "of_host", "admitted"), [(6, 0.1, 99, 6), (2, 3, 99, 6), (6, 0.1, 8, 4)])
+def test_sessions_grow_with_the_tasks_and_their_cpus_up_to_a_teams_part_of_the_host(
+    tasks: int, cpus: float, of_host: int, admitted: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(exec_sessions, "MAX_SESSIONS_PER_PRINCIPAL", 0)
+    monkeypatch.setattr(exec_sessions, "MAX_PAID_SESSIONS", of_host)
+    sim = cluster(agents=1, resources="cpus:8;mem:4096")
+    group = {"name": "t", "command": ["sleep", "900"], "instances": tasks, "cpus": cpus, "mem": 32}
+    sim.add_framework(lambda: Batch(batch_spec({"name": "boxes", "task": [group]})), principal="alice")
+    sim.until(lambda: len(sim.agents[0].running()) == tasks)
+    sim.run(1)
+    (agent,) = sim.leader.cluster.agents.values()
+    (job,) = sim.leader.cluster.frameworks.values()
+
+    starts = [
+        StartExec(ID, f"{task_id}-{number}", task.container_id, Command(("cat",), input=True))
+        for task_id, task in job.tasks.items()
+        for number in range(4)
+    ]
+
+    assert sum(isinstance(ask(sim, "alice", start, agent.address), ExecResult) for start in starts) == admitted

@@ -130,7 +130,7 @@ def test_forwards_have_the_rights_of_exec_and_a_bound_of_their_own() -> None:
 
     assert forward("wendy", "hidden").reason == "unknown-container"
     assert forward("olga", "seen").text.startswith("of-ads belongs to 'alice', so 'olga' needs the right 'exec'")
-    assert not any(forward("alice", str(number)).error for number in range(MAX_SESSIONS_PER_PRINCIPAL))
+    assert not any(forward("alice", str(number)).error for number in range(1 + MAX_SESSIONS_PER_PRINCIPAL))
     assert all(session.spawn.refusal_on_host for session in port.sessions.values())
     assert forward("alice", "more").reason == "full"
     assert not ask(sim, "alice", StartExec(ID, "exec", task.container_id, Command(("cat",))), address).error
@@ -149,7 +149,7 @@ def test_steps_count_against_their_task_and_only_beyond_that_against_the_team(st
         request = StartExec(ID, name, task.container_id, Command(("cat",), input=True), is_step=is_step)
         return ask(sim, "alice", request, address)
 
-    kinds = sorted([True] * STEPS_PER_CPU + [False] * MAX_SESSIONS_PER_PRINCIPAL, reverse=steps_first)
+    kinds = sorted([True] * STEPS_PER_CPU + [False] * (1 + MAX_SESSIONS_PER_PRINCIPAL), reverse=steps_first)
     assert not any(start(str(number), is_step).error for number, is_step in enumerate(kinds))
     assert start("step", is_step=True).reason == start("exec", is_step=False).reason == "full"
 

@@ -163,7 +163,7 @@ def test_the_waiting_requests_of_one_principal_do_not_keep_another_out(monkeypat
 
 def test_zeromq_sessions_are_bounded_start_once_and_end_when_silent() -> None:
     scene, answers = Scene(sleeper("t")), list[Message]()
-    limit = exec_sessions.MAX_SESSIONS_PER_PRINCIPAL
+    limit = 1 + exec_sessions.MAX_SESSIONS_PER_PRINCIPAL  # the task has paid for one
 
     class Client(Actor):
         def on_start(self, ctx: Context) -> None:

@@ -210,10 +210,17 @@ def make_log(style: LogStyle, level: str) -> Log:
     return Log(json=style == "json", level=level)
 
 
+_DAEMONS_SENTENCES = ("clock_jumped",)
+"""Warnings whose `text` is meant for an operator. A laptop's clock jumps after each sleep."""
+
+
 class ProgramLog(Log):
     """Passes events to the logger `mesos_actor`, so that the user's program chooses their level, format and place.
 
     Each record also has the attributes `event` and `fields`. Floods are limited as in any `Log`.
+
+    Python prints warnings unasked. So a warning keeps its level only if it has a `text`, which is a sentence for the
+    user. The others, such as `slow_callback`, describe our own workings, and are passed on as information.
     """
 
     def __init__(self) -> None:
@@ -223,6 +230,8 @@ class ProgramLog(Log):
     def event(
         self, level: str, event: str, fields: Mapping[str, Any] | None = None, *, actor: str = "", cause: str = ""
     ) -> None:
+        if level == "warning" and (event in _DAEMONS_SENTENCES or not (fields and fields.get("text"))):
+            level = "info"
         if self._logger.isEnabledFor(_RANK.get(level, logging.ERROR)):
             super().event(level, event, fields, actor=actor, cause=cause)
 

@@ -208,6 +208,21 @@ def test_an_embedding_program_gets_the_warnings_through_logging(caplog: pytest.L
     assert "nobody" in record.getMessage()
 
 
+@pytest.mark.parametrize(
+    ("event", "fields"), [("slow_callback", {"took_s": 1}), ("master_silent", None), ("clock_jumped", {"text": "9 s"})]
+)
+def test_a_program_sees_our_own_log_lines_only_if_it_asks(
+    event: str, fields: dict[str, object] | None, caplog: pytest.LogCaptureFixture
+) -> None:
+    log = ProgramLog()
+    log.event("warning", event, fields)
+    log.event("error", "callback_failed")
+    caplog.set_level("INFO", logger="mesos_actor")
+    log.event("warning", event, fields)
+
+    assert [vars(record)["event"] for record in caplog.records] == ["callback_failed", event]
+
+
 def test_the_program_chooses_the_level_at_any_time(caplog: pytest.LogCaptureFixture) -> None:
     log = ProgramLog()
     log.event("info", "unwanted")

@@ -65,7 +65,8 @@ class BuiltInFramework(Framework):
     def query(self, what: str, match: Mapping[str, str], operation_id: str = "", after: str = "") -> None:
         """Query the leading master like any client. `on_rows` gets a thousand rows at a time, at most once.
 
-        There is no callback if no master leads or the reply is lost, so the caller must retry.
+        There is no callback if no master leads or the reply is lost, so the caller must retry. While the reply is
+        missing, fewer and fewer of those retries are sent.
 
         Example:
             self.query("tasks", {"framework_id": self.framework_id})

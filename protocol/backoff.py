@@ -53,6 +53,17 @@ class Repeats(Generic[K]):
         waits = Backoff(self._first_us, self._longest_us)
         self._waiting[key] = (now_us + waits.next(), waits)
 
+    def admit(self, key: K, now_us: int) -> bool:
+        """Return whether the request is new or due, and if so record it as sent. For callers with their own timer."""
+        if key not in self._waiting:
+            self.expect(key, now_us)
+            return True
+
+        at_us, waits = self._waiting[key]
+        if at_us <= now_us:
+            self._waiting[key] = (now_us + waits.next(), waits)
+        return at_us <= now_us
+
     def settle(self, key: K) -> None:
         """Stop retrying `key`."""
         self._waiting.pop(key, None)

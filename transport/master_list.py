@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from ..protocol.backoff import Repeats
 from ..protocol.errors import MesosActorError
 from ..protocol.ids import Address, Node, Principal, address, node_of
 from ..protocol.known_masters import KnownMasters
@@ -18,6 +19,9 @@ ACCEPTS: Mapping[type[Message], Sender] = {WatchMasters: Sender.ANYBODY, MasterL
 MAX_WATCHERS = 200_000
 """Further peers get the present list only."""
 LOOK_US = 1_000_000
+FIRST_REPEAT_US = 2_000_000
+MAX_REPEAT_US = 16_000_000
+"""The pauses before a master whose link stands is asked again."""
 
 
 class ListPublisher(BasePort):
@@ -57,6 +61,8 @@ class ListFollower:
         self._asked = Node("")
         self._has_answered = False
         self._leader = Address("")
+        #: The masters that have not answered yet. A client that searches for a slow leader comes by there many times.
+        self._silent: Repeats[Node] = Repeats(FIRST_REPEAT_US, MAX_REPEAT_US)
         self._timer: TimerHandle | None = None
 
     def start(self, outlet: Outlet) -> None:
@@ -65,11 +71,12 @@ class ListFollower:
         self._timer = outlet.call_later(LOOK_US, self._look)
 
     def watch(self, master: Address) -> None:
-        """Ask this master for its list, unless it was asked last."""
+        """Ask this master for its list, unless it was asked last or still owes the answer."""
         if node_of(master) != self._asked:
             self._asked = node_of(master)
             self._has_answered = False
-            self._outlet.send(address(self._asked, MAILBOX), WatchMasters())
+            if self._silent.admit(self._asked, self._outlet.now_us()):
+                self._outlet.send(address(self._asked, MAILBOX), WatchMasters())
 
     def _look(self) -> None:
         self._timer = self._outlet.call_later(LOOK_US, self._look)
@@ -83,6 +90,7 @@ class ListFollower:
             self.watch(candidates[self._turn % len(candidates)])
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        self._silent.settle(node_of(sender))
         if isinstance(message, MasterList | Refused) and node_of(sender) == self._asked:
             self._has_answered = True  # asking again would only be refused again
         if (
@@ -98,6 +106,7 @@ class ListFollower:
                 self._outlet.log("masters_not_stored", "warning", text=text)
 
     def on_link_lost(self, node: Node) -> None:
+        self._silent.settle(node)
         if node == self._asked:
             self._has_answered = False
 

@@ -279,6 +279,7 @@ class FrameworkActor(CallbackActor):
         self.roles.forget()  # the next subscription sends the current state
         operations = list(self.requests.operations)
         self.requests.operations.clear()
+        self.requests.forget_queries()
         if not self.offers.rescind_all(ctx):
             return
 
@@ -325,6 +326,7 @@ class FrameworkActor(CallbackActor):
             self.subscription.has_reached_leader = True
             # A refusal also ends the retries, which would only be refused again.
             self.roles.confirmed(message.operation_id)
+            self.requests.forget_query(message.operation_id)
             if message.about in (Accept.__name__, AcceptGang.__name__):
                 # An accept that is refused as a whole causes no updates, so its tasks would stay STAGING here.
                 self.known.reconcile_staging(ctx)
@@ -380,6 +382,7 @@ class FrameworkActor(CallbackActor):
 
     @handles(QueryResult, sender=Sender.LEADER)
     def on_query_result(self, ctx: Context, sender: Address, message: QueryResult) -> None:
+        self.requests.forget_query(message.operation_id)
         if self.link.built_in is not None:
             self.call(ctx, "on_rows", message)
 

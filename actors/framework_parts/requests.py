@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from ...protocol.backoff import Repeats
 from ...protocol.errors import LocalError
 from ...protocol.ids import Address, AgentId, ExecutorId, Node, OperationId, address, node_of
 from ...protocol.message_sizes import encoded
@@ -39,6 +40,10 @@ MAX_AGENTS = 100_000
 """Limit on cached agent addresses; beyond it the oldest is evicted."""
 ANSWER_LIMIT_US = 60 * SECOND_US
 """Timeout of an operation or a file read."""
+FIRST_QUERY_REPEAT_US = SECOND_US
+MAX_QUERY_REPEAT_US = 16 * SECOND_US
+"""Schedulers poll by timers. While a query is unanswered, the same query is passed on ever more rarely. Otherwise
+thousands of waiting jobs would fill the queue of a slow leader faster than the leader empties it."""
 
 
 # Deduplicates operators' instructions, which are retried until they are answered. Pure.
@@ -81,6 +86,9 @@ class Requests:
         #: Agent -> its process, as learned from offers.
         self.agents: dict[AgentId, Node] = {}
         self._reads_asked = 0
+        #: The unanswered queries, and when each may be repeated.
+        self._queries: dict[OperationId, Query] = {}
+        self._query_repeats: Repeats[OperationId] = Repeats(FIRST_QUERY_REPEAT_US, MAX_QUERY_REPEAT_US)
         #: Pending operation that is a signal -> the agent's process.
         self._signals: dict[OperationId, Node] = {}
 
@@ -192,7 +200,26 @@ class Requests:
         self.link.check_running()
         question = Query(operation_id, what, dict(match), after)
         encoded("query", question)
-        self.link.send_to_leader(question)
+        if not self.link.leader:
+            return
+
+        if self._queries.get(operation_id) != question:
+            self.forget_query(operation_id)
+        if len(self._queries) >= MAX_OPERATIONS:
+            self.forget_query(next(iter(self._queries)))
+        self._queries[operation_id] = question
+        if self._query_repeats.admit(operation_id, self.link.ctx.now_us):
+            self.link.send_to_leader(question)
+
+    def forget_query(self, operation_id: OperationId) -> None:
+        """Let the next query with this id pass at once."""
+        self._queries.pop(operation_id, None)
+        self._query_repeats.settle(operation_id)
+
+    def forget_queries(self) -> None:
+        """The connection has ended, so no query will be answered."""
+        self._queries.clear()
+        self._query_repeats.clear()
 
     def order(self, message: SubmitJob | Teardown | SampleJob | PullImage | RequestStops | EditTemplates) -> None:
         """Create, remove or sample a job, for the built-in schedulers; the result goes to `on_operation`."""

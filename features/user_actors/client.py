@@ -14,6 +14,7 @@ from ...actors.actor import SECOND_US, Context, handles
 from ...actors.callbacks import CallbackActor, CallbackHost, Callbacks
 from ...actors.leader_search import LeaderSearch
 from ...protocol import releases
+from ...protocol.backoff import Repeats
 from ...protocol.errors import InvalidInput, MesosActorError, Unavailable
 from ...protocol.ids import Address, FrameworkId, Node, OperationId, node_of
 from ...protocol.messages.clients import Instruct
@@ -28,12 +29,15 @@ from .supervisor import ActorSupervisor, NamespaceSpec
 
 ANSWER_US = SECOND_US
 """After this time without an answer, the next master is asked."""
+FIRST_REPEAT_US = 2 * SECOND_US
+MAX_REPEAT_US = 16 * SECOND_US
+"""A master that has an order and is silent gets copies ever more rarely, because they would make it slower."""
 RETRY_US = 50_000
 """The delay after a master has said that it, or the supervisor, is not ready. It grows to 8 times this."""
 SUBMIT_AGAIN_US = 2 * SECOND_US
 """A supervisor that is unavailable this long may have ended, so its job is submitted again."""
 MAX_FULL = 30
-"""A submission fails after so many answers "full", which a leader also gives for a moment while it hands over."""
+"""A submission fails after so many answers "full", which a leader of 0.6 also gives while it hands over."""
 LOOKUP_S = 3.0
 OUTPUT_S = 1.0
 """The interval of the heartbeats of a program that shows the output of its own actors, which their answers bring."""
@@ -175,6 +179,8 @@ class _Pending(msgspec.Struct):
     deadline_us: int
     on_answer: OnAnswer
     addition: str
+    repeats: Repeats[Node] = msgspec.field(default_factory=lambda: Repeats(FIRST_REPEAT_US, MAX_REPEAT_US))
+    """The masters that have it, and have not answered."""
 
 
 class ClientActor(CallbackActor):
@@ -218,6 +224,8 @@ class ClientActor(CallbackActor):
 
     def _send(self, ctx: Context, operation_id: OperationId) -> None:
         pending = self._pending[operation_id]
+        if not pending.repeats.admit(node_of(self._search.current), ctx.now_us):
+            return
         ctx.send(
             self._search.current, Instruct(operation_id, self._job, pending.data, pending.addition, str(releases.THIS))
         )
@@ -246,6 +254,8 @@ class ClientActor(CallbackActor):
             self._send(ctx, operation_id)
 
     def _link_lost(self, ctx: Context, node: Node) -> None:
+        for pending in self._pending.values():
+            pending.repeats.settle(node)
         if node == node_of(self._search.current):
             self._search.lost()
             self._search.advance()
@@ -257,6 +267,8 @@ class ClientActor(CallbackActor):
         if not is_ours or not message.operation_id:
             return  # a master that is shutting down refuses without an id
         self._has_heard = True
+        if pending := self._pending.get(message.operation_id):
+            pending.repeats.settle(node_of(sender))
         if isinstance(message, OperationResult) and message.ok:
             self._search.current = sender
             self._unavailable_us = 0

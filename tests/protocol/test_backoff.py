@@ -33,6 +33,14 @@ def test_the_pause_doubles_up_to_the_longest() -> None:
     assert asked == [2, 6, 11, 16]
 
 
+def test_a_poller_gets_through_ever_more_rarely_until_it_is_answered() -> None:
+    repeats: Repeats[str] = Repeats(2 * SECOND, 5 * SECOND)
+
+    assert [now for now in range(20) if repeats.admit("a", now * SECOND)] == [0, 2, 6, 11, 16]
+    repeats.settle("a")
+    assert repeats.admit("a", 20 * SECOND)
+
+
 def test_what_is_settled_is_not_asked_for_again() -> None:
     repeats: Repeats[str] = Repeats(SECOND, SECOND)
     for key in "abc":

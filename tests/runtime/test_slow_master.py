@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from mesos_actor.protocol.ids import Address, OperationId, node_of
+from mesos_actor.protocol.known_masters import KnownMasters
 from mesos_actor.protocol.messages.questions import Query, QueryResult
 from mesos_actor.runtime import client as client_module
 from mesos_actor.runtime.channels import blocking
 from mesos_actor.runtime.channels.unanswered import KEEP_S, LOST_S, UnansweredRequests
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
+from mesos_actor.transport.master_list import ListFollower
 from mesos_actor.transport.zmq import ZmqTransport
 from tests.patience import PATIENCE_S
 
@@ -164,3 +167,15 @@ def test_an_abandoned_request_is_forgotten() -> None:
     node = node_of(MASTER)
     assert not unanswered.store_answer(node, OperationId("old"), QUERY)
     assert unanswered.store_answer(node, OperationId("new"), QUERY)
+
+
+def test_a_search_for_the_leader_asks_a_silent_master_for_its_list_once() -> None:
+    other = Address("tcp://10.0.0.2:5050/master")
+    outlet = Mock(now_us=lambda: 0)
+    follower = ListFollower(KnownMasters.of([MASTER, other]))
+    follower.start(outlet)
+
+    for master in (other, MASTER, other, MASTER):
+        follower.watch(master)
+
+    assert outlet.send.call_count == 2

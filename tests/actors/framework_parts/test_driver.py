@@ -550,6 +550,18 @@ def test_a_question_goes_to_the_leader_and_only_its_answer_counts() -> None:
     assert [("on_rows", answer)] == [call for call in bench.calls if call[0] == "on_rows"]
 
 
+def test_a_poll_is_held_back_while_the_leader_owes_its_answer() -> None:
+    bench = Bench()
+    bench.register()
+
+    def poll(name: str) -> int:
+        return len(sent(bench.acting(lambda f: f.query("frameworks", {"name": name}, "q1"))))
+
+    assert [poll("x"), poll("x"), poll("y"), poll("y")] == [1, 0, 1, 0]
+    bench.get(QueryResult(OperationId("q1")))
+    assert poll("y") == 1
+
+
 def test_a_file_is_read_from_the_agent_that_the_offer_named() -> None:
     bench = Bench()
     bench.register()

@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 from functools import partial
 from typing import Any
 
 import pytest
 
 from mesos_actor import Actor, ActorError, Answer, NotDelivered, OutcomeUnknown, Ref
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.master import Master
 from mesos_actor.features.user_actors import caller, directory, state, turns, worker
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
 from mesos_actor.simulation.cluster.workload import Transfer, UseActors
 from mesos_actor.simulation.runs.trial import ClusterShape, Trial, play
@@ -455,3 +461,23 @@ def test_the_timer_of_an_ended_actor_does_not_spin_while_its_last_write_waits() 
     sim.until(lambda: sim.now_s > end_s or sim.world.events > most_events)
 
     assert sim.world.events <= most_events
+
+
+def test_a_silent_leader_gets_few_copies_of_a_spawn(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = cluster()
+    actors = sim.actors()
+    actors.spawn(Ledger).ask(Ledger.append, 1).result()
+    copies: Counter[str] = Counter()
+    on_message = Master.on_message
+    until_us = sim.world.now_us + 12_000_000
+
+    def hold_instructions(master: Master, ctx: Context, sender: Address, message: Message) -> None:
+        if isinstance(message, Instruct) and sim.world.now_us < until_us:
+            copies[message.operation_id] += 1
+        else:
+            on_message(master, ctx, sender, message)
+
+    monkeypatch.setattr(Master, "on_message", hold_instructions)
+
+    assert actors.spawn(Ledger).ask(Ledger.append, 1).result() == 1
+    assert max(copies.values()) == 3

@@ -18,11 +18,10 @@ from typing import Any, ClassVar, Protocol, TypeVar
 
 import msgspec
 
-from ..protocol.backlog import UserBacklog
 from ..protocol.ids import Address, Node, Principal
 from ..protocol.messages.base import Message, Record
 from ..protocol.ownership import LOCAL
-from ..protocol.senders import Sender
+from ..protocol.senders import Sender, UserBacklog
 from .wall_clock import WallClock
 
 SECOND_US = 1_000_000

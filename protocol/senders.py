@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import Enum
+from typing import NamedTuple
 
 from .ids import Principal
 from .messages.base import Message
@@ -37,3 +38,15 @@ def may_send(accepts: Mapping[type[Message], Sender], principal: Principal, mess
     if sender is Sender.PORT:
         return principal == LOCAL
     return sender is not None
+
+
+class UserBacklog(NamedTuple):
+    """The waiting messages of all who are no daemons. The default means that none waits."""
+
+    lasting_us: int = 0
+    """For how long some have been waiting without a break."""
+    longest_wait_us: int = 0
+    messages: int = 0
+    heaviest: str = ""
+    """The principal with the most of these messages."""
+    heaviest_messages: int = 0

@@ -36,12 +36,12 @@ from ..actors.actor import (
     WatchLink,
 )
 from ..actors.wall_clock import WallClock
-from ..protocol.backlog import UserBacklog
 from ..protocol.errors import ConfigError, InternalError, LocalError, MesosActorError, StorageError
 from ..protocol.ids import Address, Node, local
 from ..protocol.messages.base import Message, Record
 from ..protocol.messages.http import ActorFailed
 from ..protocol.ownership import LOCAL
+from ..protocol.senders import UserBacklog
 from .supervisor import RestartType, Supervisor
 
 Factory = Callable[[], ActorLike]

@@ -20,13 +20,13 @@ from msgspec import Struct
 
 from ..actors.actor import Send
 from ..actors.wall_clock import WallClock
-from ..protocol.backlog import UserBacklog
 from ..protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
 from ..protocol.ids import Address, Node, Principal, actor_of, address, local, node_of
 from ..protocol.messages.base import Message
 from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import LOCAL, TRUSTED
 from ..protocol.ports import Batching, LinkListener, Port, Urgent
+from ..protocol.senders import UserBacklog
 from ..transport.transport import Regulated, Transport
 from .actor_system import ActorSystem, Cell
 from .clock_watch import ClockWatch

@@ -16,9 +16,9 @@ from itertools import islice
 
 import msgspec
 
-from ..protocol.backlog import UserBacklog
 from ..protocol.ids import Node, Principal
 from ..protocol.ownership import AGENT_PRINCIPAL, SCHEDULERS_PRINCIPAL
+from ..protocol.senders import UserBacklog
 from .codec import Envelope
 from .security import ANONYMOUS, CLUSTER
 

@@ -14,7 +14,6 @@ from collections.abc import Callable, Sequence
 import msgspec
 import zmq
 
-from ..protocol.backlog import UserBacklog
 from ..protocol.errors import PeerError
 from ..protocol.ids import Address, Node, Principal, address
 from ..protocol.job_keys import acting_as
@@ -23,6 +22,7 @@ from ..protocol.messages.base import Message
 from ..protocol.messages.questions import Refused
 from ..protocol.messages.raft import WatchMasters
 from ..protocol.ownership import GONE, INVITED_PRINCIPAL, JOB_PRINCIPAL
+from ..protocol.senders import UserBacklog
 from .codec import (
     MAX_CLIENT_VALUES,
     SHORT_FRAME_BYTES,

@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from ...protocol.backlog import UserBacklog
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, Role, TaskId, Term, dns_name, id_number
 from ...protocol.messages.access import AccessRule
@@ -29,6 +28,7 @@ from ...protocol.messages.jobs import Fault, Scaling
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord
 from ...protocol.messages.values import Condition
 from ...protocol.resources.bundle import MILLI, Resources, total
+from ...protocol.senders import UserBacklog
 from ...protocol.task_state import SUSPENDED, TaskState
 from ..access.visibility import Viewer
 from ..conditions import lasting

@@ -5,13 +5,23 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Protocol
 
+import msgspec
+
+from ...protocol.ids import Address, Node, OperationId, actor_of, node_of
+
 if TYPE_CHECKING:
-    from ...protocol.ids import Address, Node, OperationId
     from ...protocol.messages.base import Message
     from ...transport.security import Keys
 
 Report = Callable[[str, Mapping[str, object]], None]
 """Receives the transport's events, such as a failed handshake."""
+LOST_S = 20.0
+"""After this time, and then after twice as long each time, the request is sent again. A master forgets some requests
+when its term ends, and the same master may lead the next term."""
+KEEP_S = 30.0
+"""A request is forgotten if its caller has not come back for this long."""
+BULK_REQUESTS = ("ReadFile", "ListFiles", "FindRemovals", "SendWorkdir")
+"""A master drops these when too many are open, and relies on their repetition (features/results)."""
 
 
 class Channel(Protocol):
@@ -30,7 +40,7 @@ class Channel(Protocol):
 
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
         """Send `message` and return the answer with `operation_id`; None on timeout, or if the link is lost.
-        After a timeout, a master is not sent the same request again, and its late answer counts (unanswered.py)."""
+        After a timeout, a master is not sent the same request again, and its late answer counts."""
 
     async def sleep(self, seconds: float) -> None:
         """Let this time pass."""
@@ -42,3 +52,57 @@ class Channel(Protocol):
     def is_connected(self, node: Node) -> bool:
         """Whether a link to `node` is up."""
         ...
+
+
+class Pending(msgspec.Struct):
+    """A request that has been sent."""
+
+    repeat_at_s: float
+    patience_s: float
+    left_s: float = 0.0
+    """When its caller last stopped waiting."""
+    answer: Message | None = None
+
+
+class UnansweredRequests:
+    """The requests to masters for which nobody waits right now. A channel calls `begin` before it waits for an answer,
+    and `keep` if that wait times out.
+
+    A link that stands has delivered the request. A copy would only make a slow leader slower, which would cause more
+    copies: such an overload outlasts its trigger. So a caller who asks again under the same id just goes on waiting.
+    """
+
+    def __init__(self) -> None:
+        #: In the order of `Pending.left_s`.
+        self._kept: dict[tuple[Node, OperationId], Pending] = {}
+
+    def begin(self, to: Address, operation_id: OperationId, now_s: float) -> tuple[Pending, bool]:
+        """Return the request, which may have its answer already, and whether it must be sent."""
+        pending = self._kept.pop((node_of(to), operation_id), None)
+        if pending is None:
+            return Pending(now_s + LOST_S, LOST_S), True
+        if pending.answer is not None or now_s < pending.repeat_at_s:
+            return pending, False
+
+        patience_s = 2 * pending.patience_s
+        return Pending(now_s + patience_s, patience_s), True
+
+    def keep(self, to: Address, message: Message, operation_id: OperationId, pending: Pending, now_s: float) -> None:
+        """Remember a request whose link still stands."""
+        if actor_of(to) != "master" or type(message).__name__ in BULK_REQUESTS:
+            return
+        pending.left_s = now_s
+        self._kept[node_of(to), operation_id] = pending
+        while self._kept[oldest := next(iter(self._kept))].left_s < now_s - KEEP_S:
+            del self._kept[oldest]
+
+    def store_answer(self, node: Node, operation_id: OperationId, answer: Message) -> bool:
+        """Store the first answer to a request that is kept. Returns whether the request is one of those."""
+        pending = self._kept.get((node, operation_id))
+        if pending is not None and pending.answer is None:
+            pending.answer = answer
+        return pending is not None
+
+    def forget_link(self, node: Node) -> None:
+        """The link is lost, so its requests without an answer must be sent again."""
+        self._kept = {key: kept for key, kept in self._kept.items() if key[0] != node or kept.answer is not None}

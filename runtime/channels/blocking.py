@@ -26,8 +26,7 @@ from ...transport.codec import MAX_FRAME_BYTES, Batch, read_frame
 from ...transport.key_ring import KeyRing
 from ...transport.security import Keys
 from ...transport.zmq_context import close_context
-from . import Channel, Report
-from .unanswered import UnansweredRequests
+from . import Channel, Report, UnansweredRequests
 
 if TYPE_CHECKING:
     import asyncio

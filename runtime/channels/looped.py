@@ -26,8 +26,7 @@ from ...transport.transport import Deliver, LinkLost, Transport
 from ...transport.zmq import ZmqTransport
 from ..logs import Log
 from ..loop import Runtime
-from . import Report
-from .unanswered import UnansweredRequests
+from . import Report, UnansweredRequests
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (

@@ -13,8 +13,7 @@ from mesos_actor.protocol.ids import Address, OperationId, node_of
 from mesos_actor.protocol.known_masters import KnownMasters
 from mesos_actor.protocol.messages.questions import Query, QueryResult
 from mesos_actor.runtime import client as client_module
-from mesos_actor.runtime.channels import blocking
-from mesos_actor.runtime.channels.unanswered import KEEP_S, LOST_S, UnansweredRequests
+from mesos_actor.runtime.channels import KEEP_S, LOST_S, UnansweredRequests, blocking
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.transport.master_list import ListFollower

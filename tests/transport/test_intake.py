@@ -7,10 +7,10 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.protocol.backlog import UserBacklog
 from mesos_actor.protocol.ids import Node, Principal, Term
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.ownership import SCHEDULERS_PRINCIPAL
+from mesos_actor.protocol.senders import UserBacklog
 from mesos_actor.transport.codec import Envelope
 from mesos_actor.transport.intake import LONG_PARCEL_BYTES, PORTION, SCHEDULERS_PORTIONS, Intake, Parcel
 from mesos_actor.transport.security import CLUSTER

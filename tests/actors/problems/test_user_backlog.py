@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.protocol.backlog import UserBacklog
+from mesos_actor.protocol.senders import UserBacklog
 from mesos_actor.simulation.world.process import Process
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import rows

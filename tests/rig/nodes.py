@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
+from collections.abc import Generator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -72,6 +74,17 @@ class Node:
     def signal(self, name: str) -> None:
         self.check_alive()
         self.host.run("sh", "-c", f"kill -{name} $(cat {self.name}.pid)")
+
+    @contextlib.contextmanager
+    def meddled_with(self, script: str) -> Generator[None]:
+        """Run a shell script on the host during the block. `$daemon` is the program's process id. Raises
+        ChildProcessError if the script ends by itself."""
+        command = ("sh", "-c", f"daemon=$(cat {self.name}.pid); {script}")
+        helper = Node("client", f"{self.name}-meddler", self.host, command)
+        helper.spawn()
+        helper.wait_ready()
+        yield
+        helper.kill()
 
     def kill(self) -> None:
         self.signal("KILL")

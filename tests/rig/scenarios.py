@@ -39,14 +39,21 @@ class Scenario(NamedTuple):
 
 DOWN_S = (0.2, 3)
 STALLED_S = (0.5, 4)
+FROZEN_S = (0.5, 7)
+"""A frozen leader is replaced after five seconds."""
+SLOW_S = (6, 20)
 STORM = (
     Fault("kill-master", processes.kill, victims.master, DOWN_S, weight=35),
     Fault("kill-agent", processes.kill, victims.agent, DOWN_S, weight=20),
     Fault("kill-framework", processes.kill, victims.client, DOWN_S, weight=15),
     Fault("kill-all-masters", processes.kill, victims.all_masters, DOWN_S, weight=2),
-    Fault("pause-master", processes.pause, victims.master, STALLED_S, weight=15),
+    Fault("pause-master", processes.pause, victims.master, FROZEN_S, weight=15),
     Fault("pause-agent", processes.pause, victims.agent, STALLED_S, weight=8),
     Fault("pause-framework", processes.pause, victims.client, STALLED_S, weight=5),
+    Fault("slow-master", processes.slow_down, victims.master, SLOW_S, weight=3),
+    Fault("slow-agent", processes.slow_down, victims.agent, SLOW_S, weight=3),
+    Fault("slow-master-disk", disks.slow_disk, victims.master, SLOW_S, weight=4),
+    Fault("slow-agent-disk", disks.slow_disk, victims.agent, SLOW_S, weight=4),
     Fault("cut-master", links.cut_off, victims.master, STALLED_S, weight=20),
     Fault("cut-agent", links.cut_off, victims.agent, STALLED_S, weight=12),
     Fault("cut-framework", links.cut_off, victims.client, STALLED_S, weight=6),

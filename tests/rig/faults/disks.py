@@ -1,4 +1,4 @@
-"""Work directories that fill up, hang, rot or are copied."""
+"""Work directories that fill up, slow down, hang, rot or are copied."""
 
 from __future__ import annotations
 
@@ -11,10 +11,12 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from pathlib import Path
 
+from mesos_actor.simulation.judge.record import TroubleKind
 from tests.cluster.separate_hosts import wait_until
 from tests.rig.nodes import START_LIMIT_S, Node
 from tests.rig.premises import COPY_SUFFIX, Premises
 
+SYNC_DELAYS_MS = (150, 350, 1_000)
 FILLER = "filler"
 NOT_KEPT = ("sandboxes", "empty-sandboxes", "launcher", "images", "history")
 """Subdirectories of a work directory that belong to tasks or to a process that was not killed."""
@@ -35,6 +37,17 @@ def fill_disk(premises: Premises, node: Node) -> Generator[None]:
 def hang_disk(premises: Premises, agent: Node) -> Generator[None]:
     """Needs `Layout.loop_disk_bytes`."""
     with premises.away(agent), premises.loop_disks[agent.host].hang():
+        yield
+
+
+@contextlib.contextmanager
+def slow_disk(premises: Premises, node: Node) -> Generator[None]:
+    """Delay each sync of the daemon, with strace. An agent's slow disk excuses no kill."""
+    calls = "fsync,fdatasync,syncfs"
+    delay_ms = premises.rng.choice(SYNC_DELAYS_MS)
+    tracer = f"strace -f -qq -o /dev/null -e trace={calls} -e inject={calls}:delay_exit={delay_ms}ms -p $daemon"
+    trouble = premises.trouble(TroubleKind.SLOW, node.name) if node.kind == "agent" else premises.away(node)
+    with trouble, node.meddled_with(f"exec {tracer}"):
         yield
 
 

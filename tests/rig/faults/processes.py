@@ -1,4 +1,4 @@
-"""Processes that are killed or paused, and hosts that lose their power."""
+"""Processes that are killed, paused or slowed down, and hosts that lose their power."""
 
 from __future__ import annotations
 
@@ -27,6 +27,15 @@ def pause(premises: Premises, node: Node) -> Generator[None]:
     with premises.away(node):
         node.signal("STOP")
         yield
+        node.signal("CONT")
+
+
+@contextlib.contextmanager
+def slow_down(premises: Premises, node: Node) -> Generator[None]:
+    """Let the process run for a tenth of the time."""
+    with premises.away(node):
+        with node.meddled_with("while kill -STOP $daemon; do sleep 0.27; kill -CONT $daemon; sleep 0.03; done"):
+            yield
         node.signal("CONT")
 
 

@@ -110,6 +110,7 @@ from .agent_parts.leaving.shutdown import Shutdown
 from .agent_parts.recovery import RECOVER_TIMER, Recovery
 from .agent_parts.registration import IDENTITY_KEY, Registration
 from .agent_parts.samples import Samples
+from .agent_parts.speed import Speed
 from .agent_parts.status_updates import StatusUpdates
 from .agent_parts.task_queues import TaskQueues
 from .agent_parts.tasks import Tasks
@@ -183,6 +184,7 @@ class Agent(Actor):
         )
         self.queues = TaskQueues(self.registration, self.reports, self.workload, self.conditions)
         self.uptime = Uptime(settings, self.registration, self.workload, self.conditions)
+        self.speed = Speed(self.registration, self.workload, self.syncs, self.conditions)
         self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources, self.uptime)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
         self.configuration = Configuration(
@@ -480,6 +482,7 @@ class Agent(Actor):
         self.registration.on_ping(ctx, sender, message, self._pong())
         self._pass_on_lease(ctx)
         self.uptime.check_disk(ctx)
+        self.speed.measure(ctx, message.asks_speed)
 
     def _pass_on_lease(self, ctx: Context) -> None:
         lease = self.registration.lease
@@ -501,6 +504,8 @@ class Agent(Actor):
             has_unsaved_results=self.has_unsaved_files,
             slow_starts=self.workload.slow_starts(chain.from_iterable(self._slow_containers.values())),
             idle_tasks=self.idle_limits.warned_tasks(),
+            syncs=self.speed.syncs.timings,
+            lateness=self.speed.lateness.timings,
         )
 
     @on_event("framework_left")

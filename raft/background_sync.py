@@ -14,6 +14,7 @@ from typing import Any
 from ..protocol.errors import DiskFull
 from ..protocol.ids import Address, Node, Principal
 from ..protocol.messages.base import Message
+from . import slow_disks
 from .node import RegistryPort
 
 SLOW_SYNC_US = 2_000
@@ -86,13 +87,19 @@ class BackgroundSyncPort(RegistryPort):
         if self._wait is not None:
             return
         is_usual = not (self._closed or self.room.blocked_since_us or self.replica.members.unsaved)
-        if not (is_usual and self.replica.journal.dirty and self._last_sync_us >= SLOW_SYNC_US):
+        is_slow = self._last_sync_us >= SLOW_SYNC_US
+        if not (is_usual and self.replica.journal.dirty and is_slow) or self._needs_exact_time():
             super()._settle()
             return
         self.background_syncs += 1
         resume = partial(self._resume, self.background_syncs)
         self._wait = self._background(self._sync, partial(self._outlet.call_later, 0, resume))
         self._outlet.call_later(MAX_BACKGROUND_US, resume)
+
+    def _needs_exact_time(self) -> bool:
+        """Whether the next sync could make this disk count as slow. On a thread its time would include the wait for
+        Python's lock, and so a busy leader would seem to have a slow disk."""
+        return self._last_sync_us >= slow_disks.SLOW_US and self.room.syncs.is_due(self._now_s())
 
     def _resume(self, number: int) -> None:
         """Wait for the sync with this number, finish its turn, and handle what came meanwhile."""

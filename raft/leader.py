@@ -179,6 +179,7 @@ class Leadership:
         progress = self._answered(peer, message.origin.storage_id, message.round)
         if progress is None:
             return
+        progress.syncs = message.syncs
         if message.time_us:
             progress.clock.answered(message.asked_us, message.time_us, self._replica.now_us)
         if not message.ok:

@@ -56,6 +56,7 @@ from ..protocol.ports import Outlet, TimerHandle
 from ..protocol.senders import Sender, may_send
 from . import operator_requests
 from .files import Files
+from .host_probes import Connect, HostProbes
 from .log import ALONE, read_identity, write_identity
 from .member_changes import CopyCheck
 from .membership import removal_text
@@ -67,6 +68,7 @@ from .registry_records import Applied
 from .replica import Replica
 from .room import RETRY_US, DiskStatus
 from .rules.command_rules import entry_error
+from .slow_disks import SlowDisks
 from .snapshot import SnapshotStore
 from .state_machine import Proposal, RegistryStateMachine, Result, encode_proposal, proposal_of
 
@@ -193,6 +195,8 @@ class RegistryPort:
         """Called when a change of the masters is applied, or found at the start."""
         self.begin_copy_check: Callable[[], CopyCheck] | None = None
         """See MemberChanges."""
+        self.connect: Connect | None = None
+        """Probes the host of a silent master. Set it before `start`."""
         self._listed = MasterList()
         self.settings = settings or NodeSettings()
         self._open_files = open_files
@@ -257,12 +261,18 @@ class RegistryPort:
             self._files.close()
             raise
         self.replica.observe = self._observe
+        self._watch_disks_anew()
+        if self.connect is not None:
+            self.replica.may_be_up = HostProbes(self.connect, outlet).may_be_up
         if self.begin_copy_check is not None:
             self.replica.leadership.changes.begin_copy_check = self.begin_copy_check
         self._operators = operator_requests.OperatorRequests(self.replica, outlet, self._master)
         if opened.journal.cut_bytes:
             self._log("registry_log_cut", "warning", bytes=opened.journal.cut_bytes)
         self._settle_later()
+
+    def _watch_disks_anew(self) -> None:
+        self.slow_disks = SlowDisks(self.replica, self.room.syncs, self._outlet.node.removeprefix("tcp://"))
 
     def use_settings(self, settings: NodeSettings) -> None:
         """Apply the settings that may change while the port runs."""
@@ -461,6 +471,7 @@ class RegistryPort:
         if (cluster := replica.machine.state.cluster) is not None:
             self.on_release(cluster.release)
         self._report_conditions()
+        self._tend_slow_disks()
         self._operators.settle()
         for text in replica.members.warnings:
             self._log("registry_warning", "warning", text=text)
@@ -475,7 +486,8 @@ class RegistryPort:
         """Whether the port itself waits for nothing: no turn, snapshot, operator's request or end of a condition."""
         if self._settling or self._compact_at_s or self._operators.are_pending:
             return False
-        return not (isinstance(self._notified, Leading) and self._conditions.are_reported)
+        has_conditions = self._conditions.are_reported or self.slow_disks.reported
+        return not (isinstance(self._notified, Leading) and has_conditions)
 
     def _turn_at_rest(self) -> bool:
         """Run the short turn of a replica at rest. Returns False, and ends the rest, if a whole turn is needed."""
@@ -510,12 +522,14 @@ class RegistryPort:
 
     def _sync(self) -> None:
         if self.replica.journal.dirty:
+            started_s = self._now_s()
             self.replica.journal.sync()
+            self.room.syncs.add(started_s, self._now_s())
 
     def _emit(self, messages: list[tuple[str, Message]]) -> None:
         outlet = self._outlet
         for name, message in messages:
-            outlet.send(_mailbox_of(name, outlet.name), self.room.with_disk_problem(message))
+            outlet.send(_mailbox_of(name, outlet.name), self.room.with_disk_status(message))
 
     def _compact(self) -> None:
         """Take a snapshot if one is due, or if a membership change must be known at the next start."""
@@ -651,6 +665,7 @@ class RegistryPort:
                 self._pending = {index: item for index, item in self._pending.items() if item[0] == engine.term}
                 self._outlet.send(self._master, leading)
                 self._conditions = MasterConditions()
+                self._watch_disks_anew()
                 if self._led_in != engine.term:
                     self._led_in = engine.term
                     self._log("registry_leads", cluster=cluster.cluster_id, term=engine.term)
@@ -690,6 +705,15 @@ class RegistryPort:
             )
             if followers is not None:
                 self._outlet.send(self._master, followers)
+
+    def _tend_slow_disks(self) -> None:
+        if not (isinstance(self._notified, Leading) and self.replica.engine.leads):
+            return
+        for condition in self.slow_disks.changes():
+            self._outlet.send(self._master, condition)
+        if target := self.slow_disks.hand_over(self._conditions.disk_problems):
+            self._log("registry_hands_over", "warning", text=f"this master's disk is much slower than that of {target}")
+        self.slow_disks.retest()
 
     @property
     def member_names(self) -> tuple[str, ...]:

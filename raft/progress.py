@@ -8,6 +8,7 @@ from msgspec import Struct, field
 
 from ..protocol.ids import Node, Term
 from ..protocol.messages.containers import ReportCondition
+from ..protocol.messages.health import Timings
 from ..protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION, AppendEntries, InstallChunk, LogEntry, Origin
 from ..protocol.messages.registry import Followers
 from .log import Journal
@@ -79,6 +80,8 @@ class FollowerProgress(Struct, eq=False):
     blob: EncodedSnapshot | None = None
     """The snapshot that it is being sent."""
     offset_bytes: int = 0
+    syncs: Timings | None = None
+    """How long its last syncs took."""
 
     def acknowledged(self, next_index: int) -> bool:
         """Record that the follower has all entries before `next_index`. Returns whether `match_index` advanced."""

@@ -17,6 +17,7 @@ import math
 import random
 import sys
 import zlib
+from collections.abc import Callable
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal, Protocol
@@ -328,14 +329,28 @@ class RaftEngine:
 
     # -- time ---------------------------------------------------------------------------------------------------------
 
-    def tick(self, now_s: float, grace_s: float) -> None:
+    def tick(self, now_s: float, grace_s: float, may_be_busy: Callable[[str, float], bool]) -> None:
         """Campaign after the election timeout, commit entries that a majority has, and step down if no majority has
-        answered for `fallback_ms` and `grace_s`."""
+        answered for `fallback_ms` and `grace_s`. A follower counts as answering while `may_be_busy(name, silent_s)`."""
         assert not self.journal.dirty, "the commit rule counts our own copy, which must be safe"
         _CLOCK[0] = now_s
-        self._core.conf.leaderFallbackTimeout = self._timing.fallback_ms / 1_000 * self.slowdown + grace_s
+        config = self._core.conf
+        timeout_s = self._timing.fallback_ms / 1_000 * self.slowdown + grace_s
+        is_excused = self.leads and self._has_busy_majority(now_s, timeout_s, may_be_busy)
+        config.leaderFallbackTimeout = math.inf if is_excused else timeout_s
         if self.leads or now_s > self.election_deadline_s:  # otherwise pysyncobj has nothing to do
             self._core.doTick(0.0)
+        config.leaderFallbackTimeout = timeout_s  # for `tick_at_rest`
+
+    def _has_busy_majority(self, now_s: float, timeout_s: float, may_be_busy: Callable[[str, float], bool]) -> bool:
+        """Whether we have a majority only with the followers that may be busy. Nobody is probed otherwise."""
+        answered_s = self._core._SyncObj__lastResponseTime
+        silences_s = {name: now_s - answered_s[peer] for name, peer in self._peers.items()}
+        overdue = [name for name, silent_s in silences_s.items() if silent_s >= timeout_s]
+        spare = len(self.others) // 2
+        if len(overdue) <= spare:
+            return False
+        return sum(not may_be_busy(name, silences_s[name]) for name in overdue) <= spare
 
     def tick_at_rest(self, now_s: float) -> float | None:
         """Like `tick` while the whole log is committed. Returns when the next tick is due; or None, having done

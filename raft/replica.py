@@ -49,6 +49,10 @@ from .state_machine import RegistryStateMachine, Result, decode_image
 PeerMessage = RequestVote | Vote | AppendEntries | Appended | InstallChunk | ChunkTaken | TakeOver | Hello
 HELLO_S = 0.5
 """The interval between Hello messages from a disk that is not a member yet."""
+BUSY_S = 5.0
+"""How long a master may be silent while its host accepts connections, unless the operator has set a timeout."""
+PROBED_AGAIN_S = (0.105, 0.15)
+"""The bounds of the time after which a follower asks again about its leader's host. A probe has ended by then."""
 
 
 class Rest(Struct, eq=False):
@@ -104,6 +108,8 @@ class Replica:
         """How far our clock is ahead of the last leader's, as measured by that leader."""
         self.election_timeout_ms = 0
         """The operator's choice of how long a leader may be silent; 0: as `timing` says."""
+        self.may_be_up: Callable[[str], bool] = lambda _name: False
+        """Whether a silent master's host may still accept connections (host_probes.py)."""
         self._link_lost = False
         #: other members that granted the current pre-vote or vote
         self._granted: set[str] = set()
@@ -213,14 +219,28 @@ class Replica:
             for peer in self.members.contacts:
                 self.send(peer, self.members.hello(engine.term))
         if not engine.leads and now_s > engine.election_deadline_s and not self._is_free_to_campaign():
-            engine.postpone_election(now_s)
-            if self.members.may_campaign:
-                self._start_pre_vote()
+            self._on_election_timeout()
         campaigning = self._taking_over
-        engine.tick(now_s, self.grace_s)
+        engine.tick(now_s, self.grace_s, self._may_be_busy)
         if campaigning and engine.state != "follower":
             self._taking_over = False
         self.leadership.advance_changes(now_s)
+
+    def _on_election_timeout(self) -> None:
+        engine = self.engine
+        silent_s = self.silent_s(self.now_s)
+        is_linked = engine.leader and not self._link_lost
+        if is_linked and silent_s is not None and self._may_be_busy(engine.leader, silent_s):
+            engine.election_deadline_s = self.now_s + self._rng.uniform(*PROBED_AGAIN_S)
+            return
+
+        engine.postpone_election(self.now_s)
+        if self.members.may_campaign:
+            self._start_pre_vote()
+
+    def _may_be_busy(self, peer: str, silent_s: float) -> bool:
+        """Whether to wait longer for a master that has been silent beyond the ordinary timeout."""
+        return not self.election_timeout_ms and silent_s < BUSY_S and self.may_be_up(peer)
 
     def try_to_rest(self) -> None:
         """Set `rest` if there are other members, the whole log is applied, and nothing is under way."""

@@ -11,6 +11,7 @@ from ..protocol.messages.containers import DiskSpace, ReportCondition
 from ..protocol.messages.raft import Appended
 from ..protocol.messages.registry import NEW_WORK
 from .replica import Replica
+from .slow_disks import SyncTimer
 
 RETRY_US = 200_000
 STEP_DOWN_US = 1_000_000
@@ -18,7 +19,7 @@ STEP_DOWN_US = 1_000_000
 
 
 class DiskStatus:
-    """The disk space status of one replica. `now_us` returns the current time."""
+    """The status of one replica's disk. `now_us` returns the current time."""
 
     def __init__(self, now_us: Callable[[], int]) -> None:
         self._now_us = now_us
@@ -30,6 +31,7 @@ class DiskStatus:
         self._blocked_by = ""
         #: The error text while the file system is read-only, even if no write was attempted.
         self.read_only = ""
+        self.syncs = SyncTimer()
 
     def record_space(self, space: DiskSpace) -> bool:
         """Record a disk space report. Returns whether the disk has just become full."""
@@ -87,8 +89,8 @@ class DiskStatus:
             return f"nothing can be kept: {self.read_only or self._blocked_by}"
         return self.text
 
-    def with_disk_problem(self, message: Message) -> Message:
-        """Return `message`, with the disk problem if it is an answer to the leader."""
-        if type(message) is Appended and self.condition:
-            return replace(message, disk_problem=self.condition)
+    def with_disk_status(self, message: Message) -> Message:
+        """Return `message`, with the disk's problem and speed if it is an answer to the leader."""
+        if type(message) is Appended:
+            return replace(message, disk_problem=self.condition, syncs=self.syncs.window.timings)
         return message

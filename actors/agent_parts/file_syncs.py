@@ -101,6 +101,10 @@ class FileSyncs:
     def is_syncing(self, container_id: ContainerId) -> bool:
         return container_id in self._syncs
 
+    def is_syncing_since(self, time_us: int) -> bool:
+        """Whether a sync that had begun by then is still in progress."""
+        return any(sync.since_us <= time_us for sync in self._syncs.values())
+
     def after_sync(self, ctx: Context, container: TaskRun | Executor, then: AfterSync) -> None:
         """Call `then` when all that the container has written so far is on disk, or cannot be."""
         running = self._syncs.get(container.container_id)

@@ -77,6 +77,7 @@ from .host_kinds import HostKinds
 from .key_table import KeyTable
 from .master_process import MasterProcess
 from .secret_store import SecretStore
+from .slow_hosts import HostSpeeds
 from .suspects import Suspect
 from .time_limits import TimeLimitTable, withheld_constraints
 
@@ -235,6 +236,7 @@ class ClusterState:
         self.withheld: dict[AgentId, frozenset[FrameworkId]] = {}
         #: the agents with one of the conditions in OBSTACLES
         self.impaired: set[AgentId] = set()
+        self.speeds = HostSpeeds()
         #: the condition, HOST_STOPS, LAUNCHER or DISK_HANGS, with which an agent's last absence began in this term
         self.absences: dict[AgentId, str] = {}
 
@@ -401,6 +403,7 @@ class ClusterState:
         self.host_kinds.drop(entry.agent_id)
         self.pop_stopping(entry.agent_id)
         self.impaired.discard(entry.agent_id)
+        self.speeds.forget(entry.agent_id)
         self.absences = {name: kind for name, kind in self.absences.items() if name in self.inactive_agents}
         self.absences.pop(entry.agent_id, None)
         for kind in filter(entry.has_condition, (LAUNCHER, HOST_STOPS, DISK_HANGS)):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Sequence
-from heapq import nsmallest
+from heapq import nlargest, nsmallest
 from typing import Protocol, runtime_checkable
 
 from ...protocol.ids import Address, FrameworkId
@@ -20,6 +20,7 @@ from ..metrics.series import Histogram, Metrics, series
 QUANTILES = {"min": 0, "p50": 0.5, "p90": 0.9, "p95": 0.95, "p99": 0.99, "p999": 0.999, "p9999": 0.9999, "max": 1}
 MAX_ROLES = 1_000
 """Limit on the roles whose share is reported. Higher levels go first, so that no team pushes out another."""
+MAX_SLOW_HOSTS = 100
 
 FrameworkCounts = tuple[tuple[FrameworkId, dict[str, int]], ...]
 
@@ -58,7 +59,7 @@ class TermMetrics(TermPart):
             found[f"master/invalid_{name}"] = float(self.received[kind] - self._valid[kind])
         meter = self.extensions.find(Meter)
         more, frameworks = ({}, ()) if meter is None else meter.measure(ctx)
-        found |= self._of_registry() | self._of_allocator() | more
+        found |= self._of_registry() | self._of_allocator() | self._of_disks() | more
         ctx.send(sender, TermMeasured(message.operation_id, tuple(found.items()), frameworks))
 
     def _of_registry(self) -> Metrics:
@@ -71,6 +72,13 @@ class TermMetrics(TermPart):
         found["registrar/queued_operations"] = found[series("registry_pending_operations")] = pending
         found |= timer_metrics("registrar/state_store_ms", registry.commit_times_ms)
         return found | registry.commit_durations.series("registry_commit_duration_seconds")
+
+    def _of_disks(self) -> Metrics:
+        disks = self.cluster.speeds.disks
+        agents = self.cluster.agents
+        least_us = {agents[key].info.hostname: disks.timings[key].least_us for key in disks.with_long_sample()}
+        slowest = nlargest(MAX_SLOW_HOSTS, least_us, key=least_us.__getitem__)
+        return {series("host_sync_seconds", name): least_us[name] / 1e6 for name in slowest}
 
     def _of_allocator(self) -> Metrics:
         core = self.scheduling

@@ -86,6 +86,10 @@ OF_LEADER = {
     "registry_commit_duration_seconds": Family("histogram", (), "Time from a proposal until its commit."),
     "registry_follower_lag_entries": Family("gauge", ("master",), "Log entries that a follower lacks."),
     "registry_follower_silence_seconds": Family("gauge", ("master",), "Time since a follower last answered."),
+    "registry_sync_seconds": Family("gauge", ("master",), "The shortest of a master's last five sampled syncs."),
+    "host_sync_seconds": Family(
+        "gauge", ("host",), "The shortest of an agent's last three sampled writes, if one took 0.25 s. For 100 hosts."
+    ),
     "history_size_bytes": Family("gauge", (), "Size of the leader's history."),
     "history_unreplicated_writes": Family("gauge", (), "Reports of agents that a majority has not stored yet."),
 }

@@ -26,6 +26,7 @@ from ...protocol.messages.health import (
 from ...protocol.messages.hosts import HOST_STOPS
 from ...protocol.messages.registry import AgentRecord
 from ...protocol.messages.values import Condition
+from ...protocol.slowness import timings_text
 from ..actor import SECOND_US
 from ..conditions import lasting
 from ..inspection.queries import View, may_see_losses
@@ -33,6 +34,7 @@ from ..leader_state.entries import AgentEntry
 from ..leader_state.losses import at_stake
 from ..leader_state.move_rules import is_held, peer_of
 from ..leader_state.namesakes import find_superseded, find_unlisted
+from ..leader_state.slow_hosts import SlowHosts
 from .obstacles import AWAY_GRACE_US, start_agent_command
 from .problem import Problem, command, counted, named, sentence
 
@@ -127,6 +129,7 @@ def of_agents(view: View) -> Iterator[Problem]:
     if FIREWALL in conditions and not _has_bridge_work(view):
         del conditions[FIREWALL]
     yield from map(_of_condition, conditions.values())
+    yield from _slow_hosts(view)
 
     superseded = find_superseded(cluster)
     unlisted = find_unlisted(cluster) if superseded else set[AgentId]()
@@ -184,6 +187,32 @@ def _of_condition(found: Sequence[tuple[AgentEntry, Condition]]) -> Problem:
         since_us=min(condition.since_us + entry.shift_us for entry, condition in found),
         count=len(found),
         agent_id=agent.agent_id,
+    )
+
+
+def _slow_hosts(view: View) -> Iterator[Problem]:
+    cluster = view.cluster
+    if slow := list(filter(cluster.speeds.has_slow_disk, cluster.speeds.disks.slow)):
+        remedy = "Check the disk of the agent's work directory. Until it is quick again, other hosts get work first."
+        yield _of_slowness(view, cluster.speeds.disks, slow, "disk", "writes took", remedy)
+    if slow := list(cluster.speeds.processors.slow):
+        remedy = "Look for a throttled or overloaded processor, and for swapping. The host still gets work."
+        yield _of_slowness(view, cluster.speeds.processors, slow, "processor", "timers were late by", remedy)
+
+
+def _of_slowness(view: View, speeds: SlowHosts, slow: list[AgentId], part: str, samples: str, remedy: str) -> Problem:
+    names = [view.cluster.agents[agent_id].info.hostname for agent_id in slow]
+    figure = timings_text(speeds.timings[slow[0]])
+    return Problem(
+        kind=f"agent-slow-{part}",
+        severity="warning",
+        title=_subject(names, f"has a slow {part}", f"have slow {part}s"),
+        text=f"{_listed(names)}On {names[0]}, the agent's last {samples} {figure}. Other hosts are much quicker.",
+        remedy=remedy,
+        command=command("why", names[0]),
+        since_us=min(speeds.slow[agent_id] for agent_id in slow),
+        count=len(slow),
+        agent_id=slow[0],
     )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ...protocol.ids import node_of
-from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
+from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION, SLOW_DISK_CONDITION
 from ...protocol.messages.values import Condition
 from ..inspection.queries import View
 from ..leader_state.lag import BEHIND_US, CALM_US
@@ -27,6 +27,9 @@ def of_masters(view: View) -> Iterator[Problem]:
         what, _, name = condition.kind.partition(" of ")
         if what == DISK_CONDITION:
             yield _of_disk(name, condition, leads=node_of(view.leader) == f"tcp://{name}")
+            continue
+        if what == SLOW_DISK_CONDITION:
+            yield _of_slow_disk(name, condition)
             continue
         is_silent = what == SILENT_CONDITION
         yield Problem(
@@ -99,6 +102,19 @@ def _of_disk(name: str, condition: Condition, leads: bool) -> Problem:
         title=f"Master {name} has a full or read-only disk",
         text=sentence(condition.text.removeprefix(f"master {name}: ")) + consequence,
         remedy="Free space on the file system of the master's work directory, or mount it for writing.",
+        command=command("masters"),
+        since_us=condition.since_us,
+    )
+
+
+def _of_slow_disk(name: str, condition: Condition) -> Problem:
+    return Problem(
+        kind="master-slow-disk",
+        severity="warning",
+        title=f"Master {name} has a slow disk",
+        text=sentence(condition.text.removeprefix(f"master {name}: "))
+        + " Every write waits that long while this master leads, or is needed for a majority.",
+        remedy="Check the disk of the master's work directory, and what else writes to that disk.",
         command=command("masters"),
         since_us=condition.since_us,
     )

@@ -111,7 +111,7 @@ class HostFacts:
         return False
 
     def is_suspect(self, job: QueueEntry, agent_id: AgentId) -> bool:
-        """Whether the host's last tasks have failed, so that the job should prefer any other."""
+        """Whether the host's last tasks have failed, or its disk is slow, so that the job should prefer any other."""
         return False
 
     def is_withheld(self, job: QueueEntry, agent_id: AgentId) -> bool:

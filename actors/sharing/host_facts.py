@@ -116,9 +116,11 @@ class MasterFacts(HostFacts):
         return any(0 < whole.scalar(name) <= 2 * task.resources.scalar(name) for name in ("cpus", "mem"))
 
     def has_suspects(self) -> bool:
-        return bool(self._cluster.suspects)
+        return bool(self._cluster.suspects or self._cluster.speeds.disks.slow)
 
     def is_suspect(self, job: QueueEntry, agent_id: AgentId) -> bool:
+        if self._cluster.speeds.has_slow_disk(agent_id):
+            return True
         suspect = self._cluster.suspects.get(agent_id)
         if suspect is None or not suspect.streak:
             return False

@@ -48,6 +48,7 @@ from ...runtime.loop import Runtime
 from ...runtime.storage.reserve import Reserve
 from ...runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, location_of
 from ...transport import master_list
+from ...transport.routing.routes import begin_connect
 from ...transport.security import Keys, published_text
 from ...transport.zmq import ZmqTransport
 from ..backups.port import BackupPlan, BackupPort
@@ -153,6 +154,7 @@ class MasterAssembly:
         return_long_blocks()
         self._registry = self._registry_port(reserve)
         publisher = master_list.ListPublisher()
+        self._registry.connect = begin_connect
         self._registry.on_release = on_release
         self._registry.on_list = publisher.publish
         runtime.add_port(master_list.MAILBOX, publisher)

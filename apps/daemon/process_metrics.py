@@ -69,6 +69,8 @@ def of_leader(loop: MessageLoop, registry: RegistryPort, history: HistoryPort | 
     for peer in replica.peers:
         found[series("registry_follower_lag_entries", peer.name)] = float(replica.last_index - peer.match_index)
         found[series("registry_follower_silence_seconds", peer.name)] = peer.silent_ms / 1_000
+    for name, timings in registry.slow_disks.timings().items():
+        found[series("registry_sync_seconds", name)] = timings.least_us / 1e6
     if history is not None and history.store is not None:
         found[series("history_size_bytes")] = float(history.store.size_bytes)
         found[series("history_unreplicated_writes")] = float(len(history.unreplicated))

@@ -61,6 +61,25 @@ groups:
           description: New agents and frameworks wait for these writes. Check the masters' disks.
           command: mesos-actor masters
 
+      # MesosActorProblem names a disk that is much slower than its peers. These also fire if all disks are slow alike.
+      - alert: MesosActorSlowMasterDisk
+        expr: max by (master) (mesos_actor_registry_sync_seconds) > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The syncs of master {{ $labels.master }} take at least {{ $value | humanizeDuration }}
+          description: Check the disk of the master's work directory, and what else writes to that disk.
+          command: mesos-actor masters
+
+      - alert: MesosActorSlowHostDisk
+        expr: max by (host) (mesos_actor_host_sync_seconds) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The writes of the agent on {{ $labels.host }} take at least {{ $value | humanizeDuration }}
+          description: Each start and end of a task waits for such writes. Check the disk of the agent's work directory.
+          command: mesos-actor status
+
       - alert: MesosActorTasksFail
         expr: >-
           sum by (role) (increase(mesos_actor_tasks_ended_total{state=~"failed|error"}[10m])) >= 10

@@ -25,6 +25,7 @@ from .access import AccessTable, HttpSecret, PublishedKeys, SecretValue
 from .base import Message, Value
 from .bounds import All, Data, Few, Id, Indexes, Many, Text
 from .containers import FetchState
+from .health import Timings
 from .history import LaunchOrigin
 from .operations import ResourceState
 from .values import AgentInfo, Condition, ContainerSpec, ExecutorInfo, FrameworkInfo, Task, TaskReport
@@ -151,6 +152,10 @@ class Pong(Message, frozen=True):
     """The starts that hang. A Pong is also sent when they change."""
     idle_tasks: Few[tuple[Id[FrameworkId], Id[TaskId]]] = ()
     """The tasks that have been warned of their idle limit. A Pong is also sent after a warning."""
+    syncs: Timings | None = None
+    """How long its last writes took; None while it does not measure."""
+    lateness: Timings | None = None
+    """How late its last timers were."""
 
 
 class Vacated(Message, frozen=True):
@@ -254,6 +259,8 @@ class Ping(Message, frozen=True):
     """The leader misses the agent's last answer, or does not count it. Such a ping does not renew the agent's lease."""
     cluster_release: Id[str] = str(FIRST_ROLLING)
     """As in ClusterRecord. An agent keeps the highest that it has heard."""
+    asks_speed: bool = False
+    """Some host seems slow, so every agent is to time a write, for comparison."""
 
 
 class RunTasks(Message, frozen=True):

@@ -26,6 +26,10 @@ PYTHON = "python"
 DISK_HANGS = "disk-hangs"
 """The condition of a host whose agent has waited for a write for DISK_SLOW_US."""
 DISK_SLOW_US = 30_000_000
+SLOW_SYNC_US = 250_000
+"""An agent whose records are on disk sooner is never said to have a slow disk."""
+SLOW_HANDLER_US = 500_000
+"""An agent whose timers are less late is never said to have a slow processor."""
 OLD_LAUNCHER = "old-launcher"
 """The condition of a host whose launcher cannot apply all keys of its agent's release."""
 LAUNCHER = "launcher"
@@ -61,6 +65,20 @@ def rest_us(crashes_us: Sequence[int]) -> int:
 
 class RecordsWritten(Message, frozen=True):
     """From an agent to itself. It arrives when the agent's earlier records are on disk."""
+
+
+class WriteTimed(Message, frozen=True):
+    """Like RecordsWritten, for the sample of the disk's speed that began at `started_us`."""
+
+    started_us: int
+
+
+class Timings(Value, frozen=True):
+    """The shortest and the longest of a daemon's last few samples of one duration."""
+
+    least_us: int
+    """0 while there are too few samples."""
+    most_us: int
 
 
 class CheckHost(Message, frozen=True):

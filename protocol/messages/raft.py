@@ -13,11 +13,14 @@ from ..ids import Address, ClusterId, OperationId, Term
 from ..releases import FIRST_ROLLING
 from .base import Message, Value
 from .bounds import Few, Id
+from .health import Timings
 
 MAX_BACKUP_BYTES = 1 << 30
 """Larger registry backup files are refused unread. 100,000 agents with their attributes take about 40 MB."""
 DISK_CONDITION = "disk"
 """A leading replica reports a master's full or read-only disk as the condition `disk of HOST:PORT`."""
+SLOW_DISK_CONDITION = "slow disk"
+"""A leading replica reports a disk that is much slower than the others as the condition `slow disk of HOST:PORT`."""
 SILENT_CONDITION = "silence"
 """A leading replica reports a follower that does not answer as the condition `silence of HOST:PORT`."""
 WAITING = "waiting"
@@ -99,6 +102,8 @@ class Appended(Message, frozen=True):
     """The `time_us` of the message being answered."""
     disk_problem: str = ""
     """Why the follower's disk is full or read-only; empty if it is not."""
+    syncs: Timings | None = None
+    """How long the follower's last syncs took; None if it does not say."""
 
 
 class InstallChunk(Message, frozen=True):

@@ -242,6 +242,21 @@ class Faults:
         """
         self.add(faults.Pause(self.host(who), self._not_past(at_s), _us_or_none("for_s", for_s)))
 
+    def slow(
+        self, who: Who, *, sync_s: float = 0.0, handler_s: float = 0.0, at_s: float = 0.0, for_s: float | None = None
+    ) -> None:
+        """Make a host's disk or processor slow, for `for_s` or until `calm`.
+
+        Args:
+            who: A host's name, or the simulated master, agent or framework on it.
+            sync_s: How many seconds longer each sync takes.
+            handler_s: For how many seconds each message keeps the process busy.
+            at_s: When, in virtual seconds since the start.
+            for_s: For how many seconds. None: until `calm`.
+        """
+        costs_us = _us("sync_s", sync_s), _us("handler_s", handler_s)
+        self.add(faults.Slow(self.host(who), self._not_past(at_s), _us_or_none("for_s", for_s), *costs_us))
+
     def clock(self, who: Who, *, offset_s: float = 0.0, drift_ppm: int = 0, at_s: float = 0.0) -> None:
         """Offset a host's clock by `offset_s` and make it gain `drift_ppm` parts per million.
 

@@ -19,7 +19,7 @@ from ...features.jobs.hosting.runner import SchedulerRunner
 from ...features.jobs.shell.cron_schedule import CronSchedule
 from ...features.results.shell.port import ResultsPort
 from ...isolation.disk.fullness import Space
-from ...protocol.ids import Address, Principal, Term, address, local
+from ...protocol.ids import Address, Node, Principal, Term, address, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
 from ...protocol.ownership import LOCAL
@@ -223,8 +223,16 @@ class SimMaster:
         )
         if self._history is not None:
             port.begin_copy_check = lambda: cast(HistoryPort, self.host.port("history")).begin_copy_check()
+        port.connect = self._connect
         self._newest_port = port
         return port
+
+    def _connect(self, member: str) -> Callable[[], bool]:
+        """A kernel accepts a connection for its process, also while that is paused."""
+        world = self._world
+        peer = world.hosts.get(world.nodes.get(Node(f"tcp://{member}"), ""))
+        is_accepted = peer is not None and peer.up and not world.network.is_cut(self.name, peer.name)
+        return lambda: is_accepted
 
     def _observe(self, index: int, term: int, data: bytes) -> None:
         if self.host.kernel.settings.keeps_trace:

@@ -14,12 +14,14 @@ from ...protocol import instructions
 from ..cluster import workload
 from ..cluster.workload import AnyStep, RunJob
 from ..runs.trial import ClusterShape, Machine, Trial
-from ..world.faults import AnyFault, Crash, Cut, FullDisk, Isolate, Pause, SlowSync, Stuck
+from ..world.faults import AnyFault, Crash, Cut, FullDisk, Isolate, Pause, Slow, SlowSync, Stuck
 from . import job_files
 from .job_files import Dice, File
 
 MASTERS_SHARE = 0.2
 """Three masters cost four times as much as one, so their runs are fewer, and end with the fault."""
+SLOW_SHARE = 0.25
+"""The share of runs whose fault is slowness."""
 LATE_S = 345
 """By this time the fault has lasted for five minutes."""
 SHORT_S = 420
@@ -53,9 +55,22 @@ def draw_lasting_fault(seed: int) -> Trial:
         if rng.random() < 0.3:
             faults.append(Crash("master", at_us + rng.randrange(lasts_us), SECOND_US))
 
+    slow_rng = random.Random(f"slowness {seed}")
+    if slow_rng.random() < SLOW_SHARE:
+        faults = _draw_slowness(slow_rng, shape, at_us, bad_us - at_us)
+
     looks = [workload.AskStatus(at_us + (SHORT_S - 5) * SECOND_US), workload.AskStatus(bad_us - 2 * SECOND_US)]
     work = sorted([*_draw_work(dice, len(machines)), *looks], key=lambda step: step.at_us)
     return Trial(seed=seed, shape=shape, bad_us=bad_us, work=tuple(work), faults=tuple(faults), cancels_jobs=True)
+
+
+def _draw_slowness(rng: random.Random, shape: ClusterShape, at_us: int, rest_us: int) -> list[AnyFault]:
+    """One host is slow, or all are alike; for a while, or for the rest of the run."""
+    hosts = shape.hosts()
+    struck = rng.choices(([rng.choice(hosts[shape.masters :])], [rng.choice(hosts)], hosts), (3, 2, 1))[0]
+    lasts_us = rng.choice((60 * SECOND_US, rest_us, rest_us))
+    sync_us, handler_us = rng.choice(((350_000, 0), (350_000, 0), (SECOND_US, 0), (0, 20_000), (100_000, 5_000)))
+    return [Slow(host, at_us, lasts_us, sync_us, handler_us) for host in struck]
 
 
 def _common_faults(host: str, at_us: int, lasts_us: int) -> list[AnyFault]:

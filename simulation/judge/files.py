@@ -182,6 +182,7 @@ class TaskSection(TaskNeeds, kw_only=True, dict=True, eq=False):
     idle_limit: Quantity = 0
     kill_grace: Quantity = 30
     warn_before: Quantity = 0
+    placement: str = "pack"
     exclusive: bool = False
     gang: bool = False
     revocable: bool | str = False

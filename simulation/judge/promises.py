@@ -35,6 +35,7 @@ class Promise(enum.StrEnum):
     MOVES_KEEP_DATA = "moves-keep-data"
     CHECKPOINTS_ARE_FOUND = "checkpoints-are-found"
     SICK_HOSTS_REST = "sick-hosts-rest"
+    SLOW_HOSTS_COME_LAST = "slow-hosts-come-last"
     RESTORES_REPEAT_NOTHING = "restores-repeat-nothing"
     ALL_COMES_BACK = "all-comes-back"
     STATUS_TELLS = "status-tells"

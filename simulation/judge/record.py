@@ -184,6 +184,8 @@ class TroubleKind(enum.StrEnum):
     """The host waits for a slow registry."""
     LEADER = "leader"
     """No master leads, or the leader or a user's own scheduler does not work."""
+    SLOW = "slow"
+    """A host works, but slowly. That puts off the promises about time, and excuses nothing else."""
     CLOCK = "clock"
     PROVIDER = "provider"
     """The provider of pools fails."""
@@ -201,6 +203,9 @@ class Trouble(msgspec.Struct, eq=False):
     is_heard: bool = False
     """For AWAY: the agent still answers and writes, so the host keeps its tasks. Its launcher is stopped, or its disk
     is full."""
+    sync_s: float = 0
+    handler_s: float = 0
+    """For SLOW: how much longer each sync takes, and each message."""
 
 
 class Sickness(msgspec.Struct, frozen=True):

@@ -17,6 +17,7 @@ from .results import check_results, check_returns
 from .services import check_services
 from .shares import check_shares
 from .sickness import check_sick_hosts
+from .slowness import check_slow_hosts
 from .stops import check_stops
 from .stores import check_stores
 from .sweeps import check_sweeps
@@ -42,6 +43,7 @@ CHECKS = (
     check_pools,
     check_status,
     check_sick_hosts,
+    check_slow_hosts,
     check_restores,
 )
 

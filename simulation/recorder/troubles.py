@@ -19,6 +19,8 @@ from .ledger import seconds_of
 FIRST_ELECTION_S = 3
 SLOW_DISK_US = 3 * SECOND_US
 """A host whose write takes longer than this is in trouble."""
+SLOW_HANDLER_US = SECOND_US
+"""A host that needs longer for each message counts as frozen, and not only as slow."""
 MERGED_S = 5
 """Troubled messages of one host that follow each other within this time are one trouble."""
 
@@ -35,6 +37,7 @@ class Troubles:
         self._all: list[Trouble] = []
         self._open: dict[tuple[TroubleKind, str, bool], Trouble] = {}
         self._last_message: dict[str, Trouble] = {}
+        self._slow: dict[str, Trouble] = {}
         self._boots: dict[str, str] = {}
         self._term = 0
         self._looked_s = 0.0
@@ -84,6 +87,10 @@ class Troubles:
         for agent in sim.agents:
             if agent.name not in self.gone_s:
                 self._look_at_agent(agent, masters)
+
+        for host in sim.world.hosts.values():
+            if host.slowness or host.name in self._slow:
+                self._look_at_speed(host)
 
         term = leader.newest_term if leader else self._term
         if self._term not in (0, term) and not sound:
@@ -143,15 +150,27 @@ class Troubles:
             self._boots[name] = agent.survivors.boot_id
             self._all.append(Trouble(TroubleKind.AWAY, name, self._looked_s, now_s, is_power_cut=True))
 
+    def _look_at_speed(self, host: Host) -> None:
+        costs_s = (host.slow_sync_us / SECOND_US, host.slow_handler_us / SECOND_US)
+        known = self._slow.get(host.name)
+        if known is not None and (known.sync_s, known.handler_s) != costs_s:
+            self._slow.pop(host.name).end_s = self._sim.now_s
+        if host.slowness and host.name not in self._slow:
+            sync_s, handler_s = costs_s
+            trouble = Trouble(TroubleKind.SLOW, host.name, self._sim.now_s, sync_s=sync_s, handler_s=handler_s)
+            self._slow[host.name] = trouble
+            self._all.append(trouble)
+
     def _works(self, host: Host, peers: list[str]) -> bool:
         return self._answers(host, peers) and not host.disk_full
 
     def _answers(self, host: Host, peers: list[str]) -> bool:
         world = self._sim.world
-        is_frozen = host.paused_until_us > world.now_us + world.kernel.settings.sync_us * 10
+        is_frozen = host.paused_until_us > max(world.now_us, host.busy_until_us) + world.kernel.settings.sync_us * 10
+        is_frozen |= host.slow_handler_us > SLOW_HANDLER_US or host.slow_sync_us > SLOW_DISK_US
         is_cut = world.network.has_cuts and any(world.network.is_cut(host.name, peer) for peer in peers)
         waits_for_room = host.disk_full and not host.reserve and host.disk.written > host.disk.synced
-        is_disk_stuck = waits_for_room or host.disk.free_at_us > world.now_us + SLOW_DISK_US
+        is_disk_stuck = waits_for_room or host.disk.free_at_us > world.now_us + SLOW_DISK_US + host.slow_sync_us
         return host.up and not (is_frozen or is_cut or is_disk_stuck)
 
     def _set(self, kind: TroubleKind, host: str, is_there: bool, *, is_heard: bool = False) -> None:

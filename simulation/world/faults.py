@@ -368,6 +368,33 @@ class Pause(Fault, frozen=True):
         return f"{self.host} stands still from {_moment(self.at_us)} {_until(self.lasts_us)}"
 
 
+class Slow(Fault, frozen=True):
+    """The host works, but slowly: a worn disk, or a throttled processor.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        lasts_us: For how many microseconds. None: until `calm`.
+        sync_us: How many microseconds longer each sync takes.
+        handler_us: For how many microseconds each message keeps the process busy.
+    """
+
+    host: str
+    at_us: int
+    lasts_us: int | None = None
+    sync_us: int = 0
+    handler_us: int = 0
+
+    def __post_init__(self) -> None:
+        if min(self.sync_us, self.handler_us) < 0 or not (self.sync_us or self.handler_us):
+            raise ConfigError(f"slowness of {self.host}: give a positive time for its syncs, its handlers, or both")
+
+    def text(self) -> str:
+        costs = {"sync": self.sync_us, "message": self.handler_us}
+        needs = " and ".join(f"{_span(cost_us)} for each {what}" for what, cost_us in costs.items() if cost_us)
+        return f"{self.host} needs {needs} from {_moment(self.at_us)} {_until(self.lasts_us)}"
+
+
 class FullDisk(Fault, frozen=True):
     """The disk is full. A reserve covers a few writes; after that, writes and everything that depends on them wait.
 
@@ -603,7 +630,7 @@ class RandomFaults(Fault, frozen=True):
 
 Counted = Drop | Duplicate | Delay | Reorder | DieAtSync | SlowSync | FailSync | Launch | Sometimes
 Eviction = Kill | Drain | Preempt | Maintain | Unreserve
-Breakdown = Cut | Isolate | Stall | Break | Crash | Stop | Pause | FullDisk | BitRot | Clock | Copy | Stuck
+Breakdown = Cut | Isolate | Stall | Break | Crash | Stop | Pause | Slow | FullDisk | BitRot | Clock | Copy | Stuck
 Timed = Breakdown | Eviction | RandomFaults
 AnyFault = Counted | Timed
 

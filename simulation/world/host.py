@@ -102,6 +102,7 @@ class SimFiles:
             raise ProcessOver
         now_us = max(kernel.schedule.now_us, host.paused_until_us)
         host.paused_until_us = now_us + kernel.settings.sync_us + fate[0]
+        host.keep_busy(host.slow_sync_us)
 
 
 class OnStuck(Protocol):
@@ -342,8 +343,9 @@ class Host(Machine):
         self._drift_since_us = now_us
 
     def recover(self) -> None:
-        """Stop the clock's drift, free the disk, and restart the process unless it has ended permanently."""
+        """End slowness and the clock's drift, free the disk, and restart the process unless it has ended for good."""
         self.wake()
+        self.slowness.clear()
         if self.drift_ppm:
             self.skew_us = self.clock_us() - self.kernel.schedule.now_us
             self.drift_ppm = 0
@@ -409,7 +411,7 @@ class SimOutlet:
         self.rng = random.Random(f"{host.kernel.seed}/{host.name}/{name}/{host.incarnation}/port")
         self.over = False
         """The machine it ran on was switched off."""
-        self.now_us = host.clock_us
+        self.now_us = host.clock_us if process is None else self._clock_after_syncs_us
         self._schedule = host.kernel.schedule
         self._address = local(name)
         self._host = host
@@ -418,6 +420,12 @@ class SimOutlet:
     @property
     def node(self) -> Node:
         return self._host.node
+
+    def _clock_after_syncs_us(self) -> int:
+        """A slow sync returns at once here, and pauses the process afterwards. The port must see that time pass."""
+        host = self._host
+        is_blocked = host.busy_until_us == host.paused_until_us > self._schedule.now_us
+        return host.clock_us() + (host.busy_until_us - self._schedule.now_us if is_blocked else 0)
 
     def send(self, to: Address, message: Message, cause: str = "") -> None:
         process = self._process or self._host.process

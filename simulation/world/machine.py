@@ -12,7 +12,7 @@ from ...protocol.messages.base import Record
 from ...raft.memory_files import MemoryFiles
 from ...runtime.actor_system import Write
 from ...runtime.store import decode_rows, encode_writes
-from .faults import DISK, Fate
+from .faults import DISK, Fate, Slow
 from .kernel import Kernel
 from .plan import FAILED, NORMAL
 
@@ -99,6 +99,10 @@ class Machine(ABC):
         self.drift_ppm = 0
         """How fast its clock gains, in parts per million."""
         self.paused_until_us = 0
+        self.slowness: list[Slow] = []
+        """The faults that slow it down at present."""
+        self.busy_until_us = 0
+        """The end of the last pause that slowness has caused."""
         self.incarnation = 0
         """How many processes it has had."""
         self.failure: MesosActorError | None = None
@@ -135,6 +139,26 @@ class Machine(ABC):
             delay_us: The delay in microseconds.
         """
         return -(-delay_us * 1_000_000 // (1_000_000 + self.drift_ppm)) if self.drift_ppm else delay_us
+
+    @property
+    def slow_sync_us(self) -> int:
+        """How many microseconds longer each sync takes at present."""
+        return sum(fault.sync_us for fault in self.slowness)
+
+    @property
+    def slow_handler_us(self) -> int:
+        """For how many microseconds each message keeps the process busy at present."""
+        return sum(fault.handler_us for fault in self.slowness)
+
+    def keep_busy(self, duration_us: int) -> None:
+        """Let the process handle nothing for so much longer, because its host is slow.
+
+        Args:
+            duration_us: The time in microseconds.
+        """
+        if duration_us:
+            self.paused_until_us = max(self.kernel.schedule.now_us, self.paused_until_us) + duration_us
+            self.busy_until_us = self.paused_until_us
 
     def next_sync(self) -> Fate:
         """Return the fate of the sync that starts now (see `Plan.fate`)."""

@@ -147,6 +147,8 @@ class Process(ActorSystem):
         else:
             self._dead_letter(name, sender, cause, message)
         self._finish()
+        if self.host.slowness and not self.over:
+            self.host.keep_busy(self.host.slow_handler_us)
 
     def guarded(self, name: str, call: Callable[..., object], *args: Any) -> None:
         """Call into a port. A StorageError ends the process; any other error is a bug in the port."""
@@ -257,7 +259,12 @@ class Process(ActorSystem):
         if fate == FAILED:
             self._schedule.after(sync_us, self._refused_by_disk)
             return
-        disk.free_at_us = max(self._schedule.now_us, disk.free_at_us) + sync_us + fate[0]
+        # As in a real group commit, the batch joins a slow sync that has not begun yet.
+        slow_us = self.host.slow_sync_us
+        if disk.free_at_us > self._schedule.now_us + sync_us + slow_us and slow_us:
+            disk.free_at_us += fate[0]
+        else:
+            disk.free_at_us = max(self._schedule.now_us, disk.free_at_us) + sync_us + slow_us + fate[0]
         self._schedule.at(disk.free_at_us, self._synced, batch)
 
     def die_at_disk(self) -> None:

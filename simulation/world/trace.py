@@ -22,7 +22,7 @@ MAX_LOGS = 100_000
 """The newest log lines kept."""
 HUMBLE = (
     *("Ping", "Pong", "Heartbeat", "AppendEntries", "Appended", "Hello", "GarbageCollected", "CollectGarbage"),
-    *("WhoLeads", "Leader", "Following"),
+    *("WhoLeads", "Leader", "Following", "WriteTimed"),
 )
 """Routine messages that do not concern a specific task, agent or framework."""
 OFTEN = ("Offers", "Decline", "Rescind")

@@ -293,8 +293,7 @@ class World:
             case faults.Cut(one, other):
                 self.cut(one, other, one_way=fault.one_way)
             case faults.Isolate():
-                for other in self._others(host):
-                    self.cut(other, host.name, one_way=fault.one_way)
+                self._isolate(host, one_way=fault.one_way)
             case faults.Stall(source, destination):
                 self.stall(source, destination, fault.lasts_us)
             case faults.Break(one, other):
@@ -306,6 +305,8 @@ class World:
                 host.stop()
             case faults.Pause() if host.up:
                 host.hang() if fault.lasts_us is None else host.pause(fault.lasts_us)
+            case faults.Slow():
+                host.slowness.append(fault)
             case faults.FullDisk() if host.restartable:
                 host.fill_disk(full=True)
             case faults.BitRot() if host.up and host.restartable and host.files.names():
@@ -322,6 +323,10 @@ class World:
             case _:
                 return False
         return True
+
+    def _isolate(self, host: Host, *, one_way: bool) -> None:
+        for other in self._others(host):
+            self.cut(other, host.name, one_way=one_way)
 
     def _undo(self, fault: Timed) -> None:
         host = self.hosts[hosts_of(fault)[0]]
@@ -341,6 +346,8 @@ class World:
                     host.files.heal()  # as an operator would; a skipped snapshot may be needed later
                 if refused:
                     host.start()
+            case faults.Slow() if fault in host.slowness:
+                host.slowness.remove(fault)
             case faults.FullDisk():
                 host.fill_disk(full=False)
             case faults.Stuck() if host.when_stuck is not None:

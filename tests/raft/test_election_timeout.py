@@ -16,23 +16,27 @@ from tests.repetitions import thorough
 ELECTION_S = 0.7
 """The random part of the timeout, a heartbeat's interval and the votes."""
 CASES = pytest.mark.parametrize(("teams", "setting_ms", "timeout_s"), [(0, 0, 0.5), (2, 0, 0.5), (0, 5_000, 5.0)])
+FROZEN = pytest.mark.parametrize(
+    ("teams", "setting_ms", "timeout_s"), [(0, 0, 5.0), (2, 0, 5.0), (0, 500, 0.5), (0, 5_000, 5.0)]
+)
+"""For masters whose hosts still accept connections."""
 
 
 def has_successor(sim: SimCluster, leader: SimMaster) -> bool:
     return any(master.leads for master in sim.masters if master is not leader)
 
 
-@CASES
+@FROZEN
 def test_a_leader_stays_through_steps_shorter_than_the_timeout(teams: int, setting_ms: int, timeout_s: float) -> None:
     sim, leader = led(teams, setting_ms)
-    term, step_s = leader.replica.engine.term, timeout_s - 0.15
+    term, step_s = leader.replica.engine.term, timeout_s - (0.15 if setting_ms else 0.4)
     for _ in range(5):
         leader.host.pause(int(step_s * 1e6))
         sim.run(step_s + 0.05)
     assert leader.leads and {master.replica.engine.term for master in sim.masters} == {term}
 
 
-@CASES
+@FROZEN
 def test_a_frozen_leader_is_replaced_after_the_timeout(teams: int, setting_ms: int, timeout_s: float) -> None:
     sim, leader = led(teams, setting_ms)
     leader.host.hang()
@@ -47,6 +51,31 @@ def test_a_killed_leader_is_replaced_at_once(teams: int, setting_ms: int, timeou
 
 
 @CASES
+@pytest.mark.parametrize("how", ["both ways", "deaf"])
+def test_a_leader_that_is_cut_off_steps_down_and_is_replaced_without_the_time_for_a_busy_one(
+    teams: int, setting_ms: int, timeout_s: float, how: str
+) -> None:
+    sim, leader = led(teams, setting_ms)
+    for master in sim.masters:
+        if master is not leader:
+            sim.world.cut(master.name, leader.name, one_way=how == "deaf")
+    limit_s = timeout_s + ELECTION_S
+    if how == "both ways":
+        sim.until(lambda: has_successor(sim, leader), within_s=limit_s)
+    sim.until(lambda: not leader.leads, within_s=limit_s + 0.1)
+    sim.until(lambda: has_successor(sim, leader), within_s=limit_s)
+
+
+def test_masters_that_all_stall_keep_their_leader() -> None:
+    sim, leader = led(0, 0)
+    term = leader.replica.engine.term
+    for master in sim.masters * 2:
+        master.host.pause(3_000_000)
+        sim.run(1.7)
+    assert leader.leads and {master.replica.engine.term for master in sim.masters} == {term}
+
+
+@FROZEN
 def test_a_leader_without_a_majority_steps_down(teams: int, setting_ms: int, timeout_s: float) -> None:
     sim, leader = led(teams, setting_ms)
     for master in sim.masters:
@@ -132,7 +161,7 @@ def stall_leaders(sim: SimCluster, for_s: int) -> int:
 
 @pytest.mark.slow
 def test_elections_that_do_not_last_lengthen_the_timeout_until_one_does_and_it_shrinks_again() -> None:
-    sim, _ = led(0, 0)
+    sim, _ = led(0, 500)
     assert stall_leaders(sim, 60) <= 6
     leader = sim.leading_host()
     assert leader is not None and leader.replica.engine.slowdown > 1
@@ -147,7 +176,7 @@ def test_elections_that_do_not_last_lengthen_the_timeout_until_one_does_and_it_s
 
 
 def test_a_fixed_timeout_causes_an_election_storm() -> None:
-    sim = cluster(agents=0, masters=3, registry=NodeSettings(timing=Timing(max_doublings=0)))
+    sim = cluster(agents=0, masters=3, registry=NodeSettings(timing=Timing(max_doublings=0), election_timeout_ms=500))
     assert stall_leaders(sim, 30) > 10
 
 

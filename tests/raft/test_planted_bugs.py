@@ -218,8 +218,10 @@ def test_a_commit_of_an_earlier_terms_entries_by_counting_copies(monkeypatch: py
     """(Raft paper, figure 8. At random rare; the directed test is test_r7.)"""
     tick = RaftEngine.tick
 
-    def tick_and_commit(self: RaftEngine, now_s: float, grace_s: float) -> None:
-        tick(self, now_s, grace_s)
+    def tick_and_commit(
+        self: RaftEngine, now_s: float, grace_s: float, may_be_busy: Callable[[str, float], bool]
+    ) -> None:
+        tick(self, now_s, grace_s, may_be_busy)
         if self.leads and self.others:
             matches = sorted((self._core._SyncObj__raftMatchIndex[peer] for peer in self._peers.values()), reverse=True)
             reached = matches[len(matches) // 2 - 1]

@@ -23,7 +23,7 @@ UPSETS: dict[str, Upset] = {
     "isolation": isolate,
     "crash": lambda _, master: master.crash(),
     "lost disk": lambda _, master: master.wipe(),
-    "pause": lambda _, master: master.host.pause(3_000_000),
+    "pause": lambda _, master: master.host.pause(6_000_000),
     "clock": lambda _, master: master.host.set_clock(0, 300_000),
     "full disk": lambda _, master: master.host.fill_disk(full=True),
 }

@@ -16,7 +16,7 @@ import socket
 import tempfile
 import threading
 import time
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from typing import NamedTuple, TypeVar
 
@@ -95,6 +95,30 @@ async def addresses_of(host: str, limit_s: float = PROBE_S) -> list[str]:
             async with asyncio.timeout(limit_s):
                 await asyncio.shield(asyncio.wrap_future(_look_up(host)))
     return known_addresses(host)
+
+
+def begin_connect(master: str) -> Callable[[], bool]:
+    """Begin a TCP connection to `host:port`, at the address that is known already, without blocking. Returns a function
+    that closes the connection, and says whether the other kernel has accepted it."""
+    host, port = split(master)
+    addresses = known_addresses(host)
+    if not addresses:
+        return lambda: False
+
+    ip = addresses[0].strip("[]")
+    try:
+        connection = socket.socket(socket.AF_INET6 if ":" in ip else socket.AF_INET)
+    except OSError:
+        return lambda: False  # no descriptor is left
+    connection.settimeout(0)
+    connection.connect_ex((ip, port))
+
+    def was_accepted() -> bool:
+        with connection, contextlib.suppress(OSError):
+            return bool(connection.getpeername())
+        return False
+
+    return was_accepted
 
 
 def _look_up(host: str) -> Future[None]:

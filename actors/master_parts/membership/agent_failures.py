@@ -44,6 +44,7 @@ from ...leader_state.entries import AgentEntry, TaskEntry
 from ...leader_state.failure_detector import SLICES, OutageDetector
 from ...leader_state.losses import at_stake, volumes_at_stake
 from ...leader_state.registry_client import Operation, RegistryClient, request_of
+from ...leader_state.slow_hosts import SlowHosts
 from ...leader_state.term_tables import TermPart, TermTables
 from ..kills import kill_message
 from ..offers import Offers
@@ -163,6 +164,8 @@ class AgentFailures(TermPart):
         self.lag.tick(ctx, tick_us)
 
         due, lost = self.liveness.tick(counts=may_blame)
+        self.cluster.speeds.disks.compare(ctx.now_us)
+        self.cluster.speeds.processors.compare(ctx.now_us)
         here = self._make_ping()
         away = Ping(self.term.number, connected=False)
         for agent_id in due:
@@ -327,7 +330,12 @@ class AgentFailures(TermPart):
             recovery_ms=self._recovery_ms(),
             followers=self._followers,
             cluster_release=self.cluster.finished_release,
+            asks_speed=any(map(self._needs_comparison, (self.cluster.speeds.disks, self.cluster.speeds.processors))),
         )
+
+    def _needs_comparison(self, speeds: SlowHosts) -> bool:
+        """Whether all agents should measure. An idle cluster whose hosts are slow alike is left in peace."""
+        return bool(speeds.slow) or any(self.cluster.agents[agent_id].tasks for agent_id in speeds.with_long_sample())
 
     @handles(Pong, sender=Sender.KNOWN_AGENT)
     def on_pong(self, ctx: Context, entry: AgentEntry, message: Pong) -> None:
@@ -351,6 +359,8 @@ class AgentFailures(TermPart):
             entry.has_unsaved_results = message.has_unsaved_results
             apply_slow_starts(ctx, self.cluster, entry, message.slow_starts)
             entry.idle_tasks = message.idle_tasks
+            self.cluster.speeds.disks.note(entry.agent_id, message.syncs)
+            self.cluster.speeds.processors.note(entry.agent_id, message.lateness)
             entry.send_access(ctx, self.term.number, self.cluster.access)
             entry.send_keys(ctx, self.term.number, self.cluster.keys)
         if entry.ledger is not None:
@@ -398,6 +408,7 @@ class AgentFailures(TermPart):
     def disconnect_agent(self, ctx: Context, entry: AgentEntry) -> None:
         """Stop offers and messages for the agent until it registers again, and start its re-registration window."""
         entry.connected = False
+        self.cluster.speeds.forget(entry.agent_id)
         entry.disconnected_us = ctx.now_us
         entry.challenge = None
         self.cluster.changes.note(("agent", entry.agent_id))

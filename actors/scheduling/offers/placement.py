@@ -152,6 +152,7 @@ class Placer:
         if self._ephemeral:
             ordered.sort(key=lambda host: host.fit_key(shape) if host.agent_id in self._ephemeral else ())
         # A host that fails every task would always have room, and best fit would feed it the whole queue.
+        # A host with a slow disk stays the fullest, so best fit would prefer that one too.
         if pending.is_packed and state.facts.has_suspects():
             ordered.sort(key=lambda host: state.facts.is_suspect(job, host.agent_id))
 

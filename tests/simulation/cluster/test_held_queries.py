@@ -30,7 +30,7 @@ def wait(sim: SimCluster, job: str, principal: str = "cluster") -> Any:
 def test_a_deposed_leader_refers_to_the_next_which_tells_the_end() -> None:
     sim, job = with_batch(masters=3)
     old = next(one for one in sim.masters if one.leads)
-    old.host.pause(4_000_000)
+    old.host.pause(7_000_000)
     assert wait(sim, job).reason in ("deposed", "not-leading")
 
     (row,) = wait(sim, job).rows

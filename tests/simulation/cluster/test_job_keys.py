@@ -22,7 +22,7 @@ def test_the_life_of_a_key(is_revoked: bool) -> None:
     group = {"name": "t", "command": ["sleep", "4"], "instances": 50, "max_running": 1, "credential": True}
     job = submit(sim, "batch", {"name": "b", "task": [group]}, "ann")
     sim.run(2)
-    next(one for one in sim.masters if one.leads).host.pause(5_000_000)
+    next(one for one in sim.masters if one.leads).host.pause(7_000_000)
     sim.run(10)
     keys = sim.leader.cluster.keys.keys
     assert [one.user for one in keys.values() if one.framework_id] == ["job:ann"]

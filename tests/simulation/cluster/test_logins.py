@@ -54,7 +54,7 @@ def listed(sim: SimCluster, viewer: str = "cluster") -> list[str]:
 
 
 def change_leader(sim: SimCluster) -> None:
-    next(master for master in sim.masters if master.leads).host.pause(5_000_000)
+    next(master for master in sim.masters if master.leads).host.pause(7_000_000)
     sim.run(10)
 
 

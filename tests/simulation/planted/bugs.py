@@ -660,6 +660,22 @@ OF_LASTING_FAULTS = (
         new="DISK_HANGS: 150_000_000_000",
     ),
     Bug(
+        "slow-disk-attracts-work",
+        "planner",
+        "A sweep stays on a host whose disk is slow, beside an empty one.",
+        "actors.sharing.host_facts",
+        old="if self._cluster.speeds.has_slow_disk(agent_id):",
+        new="if False:",
+    ),
+    Bug(
+        "slow-disk-is-not-named",
+        "recovery",
+        "`status` has no problem, although a host's disk is slow.",
+        "actors.problems.hosts",
+        old="    yield from _slow_hosts(view)\n",
+        new="",
+    ),
+    Bug(
         "hanging-launcher-keeps-its-tasks",
         "recovery",
         "The work of a host whose launcher waits for a disk never moves.",

@@ -82,6 +82,25 @@ def disk_hangs_beside_an_idle_host() -> SimCluster:
     return sim
 
 
+def disk_is_slow_beside_an_idle_host() -> SimCluster:
+    sim = hosts("cpus:2")
+    sweep = batch(0, "sweep", 0, command=["sim-task", "20", "0", "varies"], instances=30, max_running=2)
+    sim.play([sweep])
+    sim.run(5)
+    sim.add_agent("cpus:2;mem:1024;ports:[1000-1099]", {"rack": "a"})
+    sim.faults.slow("agent0", sync_s=1, at_s=CUT_S)
+    sim.run(120)
+    return sim
+
+
+def disk_is_slow_under_a_training() -> SimCluster:
+    sim = hosts("cpus:1", "cpus:1")
+    sim.play([batch(0, "train", 1_000, instances=2), workload.AskStatus(150_000_000)])
+    sim.faults.slow("agent0", sync_s=1, at_s=CUT_S)
+    sim.run(120)
+    return sim
+
+
 def launcher_hangs_beside_an_idle_host() -> SimCluster:
     sim = hosts("cpus:1")
     sim.play([batch(0, "train", 30), workload.AddAgent(5_000_000)])
@@ -142,6 +161,8 @@ def guest_waits_beside_a_sweep() -> SimCluster:
 SCENES = {
     "room-gathers-only-for-known-sizes": guest_waits_beside_a_sweep,
     "hanging-disk-keeps-its-tasks": disk_hangs_beside_an_idle_host,
+    "slow-disk-attracts-work": disk_is_slow_beside_an_idle_host,
+    "slow-disk-is-not-named": disk_is_slow_under_a_training,
     "hanging-launcher-keeps-its-tasks": launcher_hangs_beside_an_idle_host,
     "lease-never-ends": host_is_cut_off_during_a_pull,
     "crashing-host-never-rests": host_crashes_three_times,

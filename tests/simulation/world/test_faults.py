@@ -100,6 +100,8 @@ def test_two_faults_at_one_place_are_refused() -> None:
         F.Isolate("framework0", 3 * SECOND_US, SECOND_US, one_way=True),
         F.Stall("agent1", "master", 3 * SECOND_US, 2 * SECOND_US),
         F.Break("master", "framework0", 3 * SECOND_US),
+        F.Slow("agent1", 3 * SECOND_US, 5 * SECOND_US, sync_us=300_000),
+        F.Slow("master", 3 * SECOND_US, handler_us=20_000),
         F.FullDisk("agent1", 3 * SECOND_US, SECOND_US),
         F.FullDisk("master", 3 * SECOND_US, SECOND_US),
         F.BitRot("master", 3 * SECOND_US, SECOND_US, 4_321),

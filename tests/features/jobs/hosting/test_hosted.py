@@ -66,7 +66,7 @@ def test_each_instance_runs_once_while_leaders_and_scheduler_processes_fail(seed
         elif (fault := rng.randrange(3)) == 0:
             rng.choice(processes(sim)).crash()
         elif fault == 1:
-            leader.host.pause(2_000_000)
+            leader.host.pause(7_000_000)
         else:
             leader.crash()
             leader.start()

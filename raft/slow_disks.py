@@ -1,0 +1,110 @@
+"""Times a replica's syncs. The leader names the masters whose disks are slow, and hands over if its own is one."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from ..protocol.messages.containers import ReportCondition
+from ..protocol.messages.health import Timings
+from ..protocol.messages.raft import SLOW_DISK_CONDITION
+from ..protocol.slowness import SLOW_FACTOR, TimingWindow, find_slow, timings_text
+from .progress import SILENT_S
+from .replica import Replica
+
+SLOW_US = 100_000
+"""Quicker syncs are never called slow."""
+SAMPLES = 5
+SAMPLE_S = 1.0
+"""The least time between two samples, so that a stall of a second or two does not fill the window."""
+RETEST_S = 5.0
+"""While a master is called slow, an idle leader writes an empty entry this often. Only a write shows a recovery."""
+HAND_OVER_AGAIN_S = 30.0
+"""The pause after an attempt to hand over, since proposals are refused during each."""
+NO_OP = b"\x01"
+"""An entry that changes nothing (pysyncobj: _COMMAND_TYPE.NO_OP)."""
+
+
+class SyncTimer:
+    """The durations of one replica's recent syncs."""
+
+    def __init__(self) -> None:
+        self.window = TimingWindow(SAMPLES)
+        self.sampled_s = -math.inf
+
+    def is_due(self, now_s: float) -> bool:
+        """Whether a sync that begins now is a sample."""
+        return now_s >= self.sampled_s + SAMPLE_S
+
+    def add(self, started_s: float, ended_s: float) -> None:
+        """Record a sync of the log."""
+        if self.is_due(started_s):
+            self.sampled_s = started_s
+            self.window.add(round((ended_s - started_s) * 1_000_000))
+
+
+class SlowDisks:
+    """What the leader of one term knows of the speed of the masters' disks. `me` is its own name for people."""
+
+    def __init__(self, replica: Replica, own: SyncTimer, me: str) -> None:
+        self._replica = replica
+        self._own = own
+        self._me = me
+        self._hand_over_at_s = 0.0
+        self._retested_s = 0.0
+        self.reported: dict[str, str] = {}
+        """Each slow master -> its figure, as last reported."""
+
+    def timings(self) -> dict[str, Timings]:
+        """Return the sync times of this master and of the followers that answer. A master of 0.6 reports none."""
+        replica = self._replica
+        found = {
+            name: follower.syncs
+            for name, follower in replica.leadership.voters.items()
+            if replica.now_s - follower.answered_s <= SILENT_S or name in self.reported
+        }
+        found[self._me] = self._own.window.timings
+        return {name: timings for name, timings in found.items() if timings is not None}
+
+    def changes(self) -> Iterator[ReportCondition]:
+        """Yield the conditions that have begun, changed or ended since the last call."""
+        timings = self.timings()
+        before = self.reported
+        self.reported = {name: timings_text(timings[name]) for name in find_slow(timings, before, SLOW_US)}
+        for name in sorted(before.keys() - self.reported.keys()):
+            yield ReportCondition(f"{SLOW_DISK_CONDITION} of {name}", "")
+        for name, figure in self.reported.items():
+            if figure != before.get(name):
+                text = f"master {name}: its last syncs took {figure}"
+                yield ReportCondition(f"{SLOW_DISK_CONDITION} of {name}", text)
+
+    def retest(self) -> None:
+        """Write an empty entry if a master is called slow and nothing has been written lately."""
+        replica = self._replica
+        is_due = replica.now_s >= max(self._own.sampled_s, self._retested_s) + RETEST_S
+        if self.reported and is_due and replica.leadership.ready and not replica.leadership.transferring:
+            self._retested_s = replica.now_s
+            replica.submit(NO_OP)
+            replica.leadership.flush()
+
+    def hand_over(self, disk_problems: dict[str, str]) -> str:
+        """If this master is slow, begin a transfer to a follower that is much quicker. Returns that follower, or ""."""
+        replica = self._replica
+        if self._me not in self.reported or replica.now_s < self._hand_over_at_s:
+            return ""
+
+        timings = self.timings()
+        own = timings.pop(self._me)
+        if own.least_us < SLOW_US:
+            return ""  # it may be recovering
+        quicker = [
+            name
+            for name, theirs in timings.items()
+            if SLOW_FACTOR * theirs.most_us <= own.least_us and not disk_problems.get(name)
+        ]
+        voters = replica.leadership.voters
+        target = max(quicker, key=lambda name: (voters[name].match_index, -timings[name].most_us), default="")
+        if not target or replica.leadership.transfer(target):
+            return ""
+        self._hand_over_at_s = replica.now_s + HAND_OVER_AGAIN_S
+        return target

@@ -1,0 +1,80 @@
+"""A master whose disk is much slower than the others is named, and does not go on leading."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.clients import SetRoleWeight
+from mesos_actor.testing import SimCluster
+from tests.raft.led_group import led
+from tests.simulation.judge.scenes import problems
+
+pytestmark = pytest.mark.slow
+
+
+def write(sim: SimCluster) -> float:
+    """Make one write, and return how many seconds that took."""
+    began_s = sim.now_s
+    sim.clients.ask(lambda operation_id: SetRoleWeight(operation_id, Role("ads"), 1_000 + round(began_s * 10)))
+    return sim.now_s - began_s
+
+
+def keep_writing(sim: SimCluster, for_s: float) -> None:
+    end_s = sim.now_s + for_s
+    while sim.now_s < end_s:
+        write(sim)
+        sim.run(0.5)
+
+
+def newest_term(sim: SimCluster) -> int:
+    return max(master.replica.engine.term for master in sim.masters)
+
+
+@pytest.mark.parametrize("sync_s", [0.15, 0.35, 2])
+def test_a_leader_with_a_slow_disk_hands_over_once(sync_s: float) -> None:
+    sim, leader = led(0, 0)
+    term = newest_term(sim)
+    sim.faults.slow(leader, sync_s=sync_s, at_s=sim.now_s)
+    keep_writing(sim, 40)
+
+    assert not leader.leads
+    assert newest_term(sim) == term + 1
+    assert write(sim) < 0.1
+    assert f"Master {leader.member} has a slow disk" in problems(sim)
+
+
+def test_status_names_a_slow_follower_until_it_recovers_even_if_nobody_writes() -> None:
+    sim, leader = led(0, 0)
+    follower = next(master for master in sim.masters if master is not leader)
+    sim.faults.slow(follower, sync_s=2, at_s=sim.now_s, for_s=30)
+    keep_writing(sim, 20)
+    assert f"Master {follower.member} has a slow disk" in problems(sim)
+    assert "2,000 ms" in problems(sim)
+
+    sim.run(50)
+    assert not problems(sim)
+    last_index = leader.replica.journal.last_index
+    sim.run(20)
+    assert leader.leads and leader.replica.journal.last_index == last_index
+
+
+@pytest.mark.parametrize("sync_s", [0.35, 2])
+def test_disks_that_become_slow_and_quick_together_change_nothing(sync_s: float) -> None:
+    sim, _ = led(0, 0)
+    term = newest_term(sim)
+    keep_writing(sim, 8)
+    for master in sim.masters:
+        sim.faults.slow(master, sync_s=sync_s, at_s=sim.now_s, for_s=30)
+    keep_writing(sim, 45)
+
+    assert newest_term(sim) == term
+    assert not sim.world.logged("condition")
+
+
+def test_a_short_stall_of_the_leaders_disk_changes_nothing() -> None:
+    sim, leader = led(0, 0)
+    keep_writing(sim, 8)
+    sim.faults.slow(leader, sync_s=0.35, at_s=sim.now_s, for_s=3)
+    keep_writing(sim, 15)
+    assert leader.leads and not sim.world.logged("condition")

@@ -158,6 +158,9 @@ TELLABLE = (_LIVE - {TaskState.STAGING}) | _ENDS | {TaskState.ERROR}
 TERMINAL: frozenset[TaskState] = _ENDS | _LOSSES | {TaskState.ERROR}
 """A task in one of these holds no resources and never changes again."""
 
+ON_INVALID_OFFERS = "launched with invalid offers"
+"""In the message of a task that was dropped, with its whole gang, because its offer was no longer valid."""
+
 TRANSITIONS: dict[TaskState, frozenset[TaskState]] = {
     # ERROR says that the launch was invalid, so it cannot follow a start.
     TaskState.STAGING: _ANY_TIME | _LIVE | {TaskState.ERROR},

@@ -34,7 +34,7 @@ from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Remainder, Resources, total
 from ...protocol.resources.operations import ResourceOperation
 from ...protocol.senders import Sender
-from ...protocol.task_state import TERMINAL, Reason, Source, TaskState
+from ...protocol.task_state import ON_INVALID_OFFERS, TERMINAL, Reason, Source, TaskState
 from ...protocol.validation import rules as validation
 from ...protocol.validation.container import runs_in_engine
 from ...protocol.validation.network import BRIDGE
@@ -285,7 +285,7 @@ class Launches(TermPart):
 
     def _rejection(self, framework: FrameworkEntry, message: Accept, problem: str) -> _Rejection:
         """The error to report for each task of an accept whose offers are invalid."""
-        rejection = _Rejection(AgentId(""), Reason.INVALID_OFFERS, f"Task launched with invalid offers: {problem}")
+        rejection = _Rejection(AgentId(""), Reason.INVALID_OFFERS, f"Task {ON_INVALID_OFFERS}: {problem}")
         for offer_id in message.offer_ids:
             void_reason = self.outstanding.void_reason(offer_id)
             if void_reason in _RESCINDED:

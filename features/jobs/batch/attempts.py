@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from ....protocol.ids import AgentId
 from ....protocol.messages.values import Status
 from ....protocol.ownership import DRAIN, EVICTORS
-from ....protocol.task_state import Notice, Reason, TaskState
+from ....protocol.task_state import ON_INVALID_OFFERS, Notice, Reason, TaskState
 from ....protocol.validation.hosts import MAX_CUT_OFFS
 from ..lost_hosts import FORGIVE_US, LostHosts, after_running, are_too_many, give_up_text, is_host_lost, with_host
 
@@ -60,8 +60,8 @@ class AttemptEnd(enum.StrEnum):
     HOST_LOST = "host-lost"
     LOST = "lost"
     DROPPED = "dropped"
-    """It never ran, for a reason that passes: its queue was dropped, its host's lease was over, or its port or its
-    user's share was taken."""
+    """It never ran, for a reason that passes: its queue was dropped, its offer or its host's lease was over, or its
+    port or its user's share was taken."""
     UNFINISHED = "unfinished"
     """It reached its time limit, or exited with REQUEUE_STATUS."""
     FAILED = "failed"
@@ -117,6 +117,8 @@ def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> AttemptE
     if state is TaskState.FINISHED:
         return AttemptEnd.FINISHED
     if state is TaskState.DROPPED and (was_queued or status.reason is Reason.TASK_UNAUTHORIZED or status.taken_port):
+        return AttemptEnd.DROPPED
+    if status.reason is Reason.INVALID_OFFERS and ON_INVALID_OFFERS in status.message:
         return AttemptEnd.DROPPED
     if status.notice is Notice.LAUNCH_EXPIRED and not spec.gang:  # other ranks may have run
         return AttemptEnd.DROPPED

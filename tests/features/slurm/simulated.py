@@ -22,14 +22,16 @@ SECOND = Run(duration_us=1_000_000)
 FOREVER = Run(duration_us=None)
 
 
-def slurm_cluster(script: Callable[[Allocation], Run], masters: int = 1, seed: int = 0, agents: int = 2) -> SimCluster:
+def slurm_cluster(
+    script: Callable[[Allocation], Run], masters: int = 1, seed: int = 0, agents: int = 2, **options: Any
+) -> SimCluster:
     """`script` says how a job's script behaves. The other nodes wait."""
 
     def runs(launch: LaunchContainer) -> Run:
         job = Allocation.of(launch.command.env | launch.env)
         return FOREVER if job.node else script(job)
 
-    return cluster(agents, seed, resources="cpus:2;mem:1024;ports:[31000-31009]", masters=masters, runs=runs)
+    return cluster(agents, seed, resources="cpus:2;mem:1024;ports:[31000-31009]", masters=masters, runs=runs, **options)
 
 
 def sbatch(

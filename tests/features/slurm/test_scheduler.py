@@ -305,3 +305,24 @@ def test_a_job_belongs_to_its_key_whatever_its_request_claims() -> None:
         sbatch(sim, "--hold", principal=principal, user="ann")
 
     assert [entry.job.user for entry in entries(sim)] == ["bob", "ann"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("line", ["--no-requeue", "-N 2 --no-requeue"])
+def test_a_launch_whose_offer_has_expired_at_a_slow_master_is_no_failure_of_a_node(line: str) -> None:
+    starts = []
+
+    def script(job: Allocation) -> Run:
+        starts.append(job.restarts)
+        return SECOND
+
+    sim = slurm_cluster(script, master={"offer_timeout_ms": 1_000})
+    sim.run(3)
+    sim.faults.slow("master", sync_s=1, handler_s=0.02, at_s=sim.now_s, for_s=30)
+    job = sbatch(sim, line)
+    sim.run(200)
+    outcome(sim, job)
+
+    assert sim.world.logged("offers_not_answered")
+    assert listed(sim) == {"1": "COMPLETED 0:0"}
+    assert starts == [0]

@@ -706,8 +706,7 @@ class ClusterState:
                 self.scheduling.recover(framework_id, agent_id, role, recovered, were_used=True)
 
     def change(self, task: TaskEntry, state: TaskState, now_us: int, reason: str, message: str) -> bool:
-        """Apply a valid state transition. Returns True if the task just became terminal or unreachable, which frees its
-        resources."""
+        """Apply a valid state transition. Returns True if the task has just ended or become unreachable."""
         task.state = state
         note(task.history, now_us, state, reason, message)
         self.changes.note(task)

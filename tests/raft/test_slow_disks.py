@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
-from mesos_actor.testing import SimCluster
+from mesos_actor.raft import background_sync
+from mesos_actor.raft.background_sync import Action, BackgroundSyncPort
+from mesos_actor.testing import SimCluster, faults
 from tests.raft.led_group import led
 from tests.simulation.judge.scenes import problems
 
@@ -77,4 +81,30 @@ def test_a_short_stall_of_the_leaders_disk_changes_nothing() -> None:
     keep_writing(sim, 8)
     sim.faults.slow(leader, sync_s=0.35, at_s=sim.now_s, for_s=3)
     keep_writing(sim, 15)
+    assert leader.leads and not sim.world.logged("condition")
+
+
+def test_a_leader_whose_sync_thread_waits_for_the_processor_has_no_slow_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    starved = []
+
+    class Starved(BackgroundSyncPort):
+        """Only a sync on the leader's thread takes long."""
+
+        def __init__(self, *arguments: Any, **options: Any) -> None:
+            super().__init__(self._later, *arguments, **options)
+
+        def _later(self, work: Action, _on_done: Action) -> Action:
+            def starved_work() -> None:
+                leader.host.slowness.append(faults.Slow(leader.name, 0, sync_us=150_000))
+                starved.append(work())
+                leader.host.slowness.clear()
+
+            return starved_work if self is leader.registry else work
+
+    monkeypatch.setattr("mesos_actor.simulation.cluster.masters.RegistryPort", Starved)
+    sim, leader = led(0, 0)
+    monkeypatch.setattr(background_sync, "SLOW_SYNC_US", 0)
+    keep_writing(sim, 30)
+
+    assert len(starved) > 5
     assert leader.leads and not sim.world.logged("condition")

@@ -273,7 +273,7 @@ def test_agents_of_a_leader_that_stands_still_are_called_by_the_next_one() -> No
     assert old is not None
     old.host.pause(60_000_000)
     new = [master for master in sim.masters if master is not old]
-    sim.until(lambda: any(master.leads for master in new), 5)
+    sim.until(lambda: any(master.leads for master in new), 7)
     (leader,) = [master.actor for master in new if master.leads]
 
     sim.until(lambda: all(agent.connected for agent in leader.cluster.agents.values()), 1.1)

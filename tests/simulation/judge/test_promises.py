@@ -115,6 +115,16 @@ def sick_between(record: Record, start_s: float, end_s: float) -> Record:
     return replace(record, sicknesses=[Sickness(record.hosts[0].name, start_s, end_s, notice_s=15)])
 
 
+def sweep_stays_on_a_slow_disk() -> Record:
+    sim = hosts("cpus:1")
+    sim.play([batch(0, "sweep", 10, instances=15)])
+    sim.run(END_S)
+    record = sim.read_record()
+    idle = replace(record.hosts[0], name="idle")
+    slow = Trouble(TroubleKind.SLOW, record.hosts[0].name, 10, sync_s=1)
+    return replace(record, hosts=[*record.hosts, idle], troubles=[slow])
+
+
 def edited(record: Record, removed: list[Process], *added: Process) -> Record:
     processes = [*(process for process in record.processes if process not in removed), *added]
     return replace(record, processes=sorted(processes, key=lambda process: process.start_s))
@@ -284,6 +294,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.CHECKPOINTS_ARE_FOUND, lambda: changed(training_day(), "train", 1, inherited={})),
     (Promise.SICK_HOSTS_REST, lambda: sick_between(full_day(), 20, 200)),
     (Promise.STATUS_TELLS, lambda: sick_between(good_day(), 100, 300)),
+    (Promise.SLOW_HOSTS_COME_LAST, sweep_stays_on_a_slow_disk),
     (Promise.RESTORES_REPEAT_NOTHING, lambda: replace(good_day(), restores=[Restore(5, 6, Order(sent_s=NEVER))])),
     (Promise.ALL_COMES_BACK, lambda: changed(good_day(), "dropped", 0, end_s=NEVER)),
     (Promise.STATUS_TELLS, lambda: never_started(good_day(), "db")),

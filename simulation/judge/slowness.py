@@ -12,6 +12,8 @@ from .record import NEVER, Host, Process, Trouble, TroubleKind
 
 NOTICE_S = 2 * PATIENCE_S
 """An agent whose tasks cause no records writes once a minute, and needs three samples."""
+SYNCS_BETWEEN_TASKS = 4
+"""A host waits for about so many syncs from the end of one process to the start of the next, and is not idle."""
 SLOW_SYNC_S = 0.3
 """Less slowness need not be noticed."""
 
@@ -33,9 +35,9 @@ def check_slow_hosts(facts: Facts) -> Iterator[Breach]:
                 yield Breach(Promise.STATUS_TELLS, answer.time_s, text)
                 break
         for process in facts.on_host[slow.host]:
-            if _is_known(facts, slow, calm, process.launched_s) and (idle := _idle_host_for(facts, process)):
+            if _is_known(facts, slow, calm, process.start_s) and (idle := _idle_host_for(facts, process)):
                 text = f"{process.task_id} went to {slow.host}, whose disk is slow, although {idle.name} was idle"
-                yield Breach(Promise.SLOW_HOSTS_COME_LAST, process.launched_s, text)
+                yield Breach(Promise.SLOW_HOSTS_COME_LAST, process.start_s, text)
                 break
 
 
@@ -48,8 +50,8 @@ def _is_known(facts: Facts, slow: Trouble, calm: Calm, time_s: float) -> bool:
     has_peer = any(host.name != slow.host and _is_there(host, from_s, time_s) for host in facts.record.hosts)
     busy_until_s = from_s
     for process in facts.on_host[slow.host]:
-        if min(process.launched_s, process.start_s) <= busy_until_s:
-            busy_until_s = max(busy_until_s, process.end_s + slow.sync_s)
+        if process.start_s <= busy_until_s:
+            busy_until_s = max(busy_until_s, process.end_s + SYNCS_BETWEEN_TASKS * slow.sync_s)
     return has_peer and busy_until_s >= time_s
 
 
@@ -67,7 +69,7 @@ def _idle_host_for(facts: Facts, process: Process) -> Host | None:
     if is_bound or not shape.is_foreseeable or shape.placement != "pack" or len(record.jobs) > 1:
         return None
 
-    from_s = process.launched_s - PATIENCE_S
+    from_s = process.start_s - PATIENCE_S
     for host in record.hosts:
         is_empty = not any(other.overlaps(from_s, process.start_s) for other in facts.on_host[host.name])
         is_open = not facts.cordons(host.name, 0, NEVER) and not facts.may_be_sick(host.name, 0, NEVER)

@@ -85,7 +85,7 @@ def test_a_short_stall_of_the_leaders_disk_changes_nothing() -> None:
 
 
 def test_a_leader_whose_sync_thread_waits_for_the_processor_has_no_slow_disk(monkeypatch: pytest.MonkeyPatch) -> None:
-    starved = []
+    starved: list[object] = []
 
     class Starved(BackgroundSyncPort):
         """Only a sync on the leader's thread takes long."""

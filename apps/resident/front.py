@@ -17,7 +17,7 @@ else:
 OFF_VARIABLE = "MESOS_ACTOR_NO_RESIDENT"
 SERVED = {
     "mesos-actor": (
-        *("run", "submit", "wait", "cancel", "kill", "hold", "release", "update", "requeue"),
+        *("run", "submit", "wait", "cancel", "kill", "hold", "release", "update", "requeue", "exec"),
         *("status", "jobs", "tasks", "show", "logs", "why", "history", "hosts", "agents", "endpoints"),
     ),
     "slurm": ("sbatch", "squeue", "sacct", "scancel", "scontrol", "sinfo", "seff", "sprio", "sshare", "sstat"),
@@ -82,7 +82,8 @@ def _needs_own_process(words: list[str], own: peers.Process) -> bool:
         return True
     if not posix.isatty(0):
         return False
-    is_typed = words[0] == "run" or words in (["sbatch"], ["scontrol"])
+    has_input = "--interactive" in words or "i" in short_options
+    is_typed = words[0] == "run" or (words[0] == "exec" and has_input) or words in (["sbatch"], ["scontrol"])
     return is_typed or not own.is_in_foreground()  # the terminal could not stop a worker that reads in the background
 
 

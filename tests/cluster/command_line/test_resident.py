@@ -185,6 +185,21 @@ def test_a_task_has_its_own_resident_which_ends_with_it(served: Cluster, tmp_pat
     assert not any(map(is_alive, inside))
 
 
+def test_exec_has_the_callers_streams_and_signals_and_the_commands_status(served: Cluster, tmp_path: Path) -> None:
+    job = served.submit("--name", "entered", "--mem", "64", "--", "sleep", "1000")
+    until(lambda: served.cli("exec", job, "--", "true").status == 0, "the task runs")
+
+    ended = bash(served, tmp_path, f"echo given | {OURS} exec -i {job} -- sh -c 'cat; exit 7'")
+    assert (ended.returncode, ended.stdout) == (7, "given\n")
+
+    script = "trap 'exit 8' TERM; echo ready; sleep 1000 >/dev/null 2>&1 & wait"
+    front = served.spawn_program("entering", [*SERVED_ONLY, "mesos-actor", "exec", job, "--", "sh", "-c", script], None)
+    until(front.out, "the command runs")
+    front.signal(signal.SIGTERM)
+    assert front.ended().status == 8
+    served.ok("cancel", job)
+
+
 def test_a_sigterm_for_all_processes_lets_run_end_its_task(served: Cluster, tmp_path: Path) -> None:
     script = f"trap 'sleep 0.3; touch {tmp_path}/saved; exit' TERM; echo ready; while :; do sleep 0.05; done"
     run = served.spawn_program("terminated", [*SERVED_ONLY, "mesos-actor", "run", "--", "sh", "-c", script], None)

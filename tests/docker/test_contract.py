@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import signal
 from collections.abc import Iterator
@@ -12,10 +13,11 @@ import pytest
 import urllib3
 from msgspec.structs import replace
 
+from mesos_actor.features.commands.shell.exec_session import shell_status
 from mesos_actor.isolation.images.manifest import OCI_MANIFEST
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed
-from mesos_actor.protocol.messages.exec_sessions import SendSignal
+from mesos_actor.protocol.messages.exec_sessions import TASK_ENDED, ExecResult, ReadExec, SendSignal, SpawnExec
 from mesos_actor.protocol.messages.values import Command, Volume
 from tests.cluster.real_cluster import until
 from tests.docker.benches import SPEC, TASK, EngineBench, ImageBench, gate, launch_in_image
@@ -130,3 +132,16 @@ def test_a_session_has_the_tasks_user_and_leaves_nothing(bench: ImageBench) -> N
     until(lambda: "sleep 999" not in task.run("ps")[0], "the orphan is killed")
     task.ask(SendSignal(ID, task.launch, task.pid, signal.SIGALRM))
     assert bench.expect(ContainerExited).exit_status == 7
+
+
+def test_a_persons_session_has_its_directory_and_never_takes_the_tasks_end_for_its_own(bench: ImageBench) -> None:
+    task = RunningTask(bench, Command(("echo ready; exec sleep 999",), shell=True, container=SPEC), "ready")
+    assert shell_status(task.run("kill -KILL $$", keeps_detached=True)[1]) == 137
+
+    launch = replace(task.launch, command=replace(task.launch.command, argv=("pwd; exec sleep 999",)))
+    task.ask(SpawnExec(ID, "s", launch, task.pid, keeps_detached=True, cwd="/bin"))
+    assert task.ask(ReadExec(ID, "s", 0)).data == b"/bin\n"
+    os.kill(task.pid, signal.SIGKILL)
+
+    task.tell(ReadExec(ID, "s", len("/bin\n")))
+    assert bench.expect(ExecResult).error == TASK_ENDED

@@ -18,9 +18,12 @@ import os
 import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 from .confinement import syscalls as linux_calls
+
+if TYPE_CHECKING:
+    from pathlib import Path  # the supervisor of each exec session imports this module
 
 NO_LINKS = linux_calls.RESOLVE_BENEATH | linux_calls.RESOLVE_NO_SYMLINKS
 """For unpacking archives and layers: follow no symlinks."""
@@ -273,5 +276,5 @@ def _opened_up(parent: int, name: str) -> int:
     with closed_after(open_inside(parent, name, os.O_PATH | os.O_DIRECTORY)) as handle:
         found = os.fstat(handle)
         if found.st_mode & 0o700 != 0o700 and 0 != os.geteuid() == found.st_uid:
-            Path(f"/proc/self/fd/{handle}").chmod(0o700)
+            os.chmod(f"/proc/self/fd/{handle}", 0o700)  # noqa: PTH101
         return os.open(".", _DIRECTORY | os.O_CLOEXEC, dir_fd=handle)

@@ -13,10 +13,9 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
-import platform
 from typing import Any
 
-PROCESSOR = platform.machine() + ("" if ctypes.sizeof(ctypes.c_void_p) == 8 else " with a 32-bit Python")
+PROCESSOR = os.uname().machine + ("" if ctypes.sizeof(ctypes.c_void_p) == 8 else " with a 32-bit Python")
 _X86 = PROCESSOR == "x86_64"
 _KNOWN_PROCESSORS = ("x86_64", "aarch64", "riscv64", "loongarch64")
 """All but the first have the generic table."""

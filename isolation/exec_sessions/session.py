@@ -284,7 +284,10 @@ class Streams(ABC):
             self._close(self._input)
 
 
-PROGRAM = "from mesos_actor.isolation.exec_sessions.{} import main; main(*map(int, sys.argv[1:]))"
+PROGRAM = (
+    "import os; from mesos_actor.isolation.exec_sessions.{} import main; main(*map(int, sys.argv[1:])); os._exit(0)"
+)
+"""A supervisor has nothing to flush, and the interpreter's orderly end would cost each session milliseconds."""
 MAX_PACKET_BYTES = 16 << 10
 MAX_THREADS = 2_432
 """Limit on the threads of sessions. A thread outlasts its session while the user database does not answer."""

@@ -10,6 +10,8 @@ with the wait status or CUT_SHORT, both JSON; each byte that it receives is a si
 only.
 """
 
+# Each session pays for these imports, so pathlib is left out.
+# ruff: noqa: PTH103, PTH116
 from __future__ import annotations
 
 import contextlib
@@ -18,7 +20,6 @@ import os
 import select
 import signal
 import sys
-from pathlib import Path
 from typing import Any, NoReturn
 
 from ..confinement import privileges
@@ -194,10 +195,10 @@ def _confine(plan: dict[str, Any], task: int) -> None:
 def _join(task: int, pid: int, namespaces: int, postponed: int) -> None:
     """Join the namespaces of the process with the pidfd `task` and this pid, except those in `postponed`. Raises
     SpawnError or OSError."""
-    own = Path("/proc/self/ns/user").stat()
+    own = os.stat("/proc/self/ns/user")
     theirs = os.open(f"/proc/{pid}/ns", os.O_PATH | os.O_DIRECTORY)
     root = os.open(f"/proc/{pid}/root", os.O_PATH | os.O_DIRECTORY)
-    shares_root = os.path.samestat(os.fstat(root), Path("/").stat())
+    shares_root = os.path.samestat(os.fstat(root), os.stat("/"))
     try:
         prctl(PR_SET_DUMPABLE, 0)  # a task that is root in the user namespace could otherwise trace this process
         sys.meta_path.clear()  # from here on, an import would load the container's files
@@ -205,7 +206,7 @@ def _join(task: int, pid: int, namespaces: int, postponed: int) -> None:
         # In a user namespace made since the plan, the task controls the mounts, which set-user-ID programs trust.
         if not namespaces & CLONE_NEWUSER and not os.path.samestat(own, os.stat("user", dir_fd=theirs)):
             raise SpawnError("spawn", "the task's command has moved to another user namespace")
-        if shares_root and not os.path.samestat(os.fstat(root), Path("/").stat()):
+        if shares_root and not os.path.samestat(os.fstat(root), os.stat("/")):
             os.fchdir(root)  # the agent and the task run in a chroot, which setns has left
             os.chroot(".")
     finally:
@@ -215,7 +216,7 @@ def _join(task: int, pid: int, namespaces: int, postponed: int) -> None:
 
 def _enter_nested_sandbox(path: str) -> None:
     """Runs with the task's user and root, so a link in the sandbox leads nowhere that the task cannot reach."""
-    Path(path).mkdir(parents=True, exist_ok=True)
+    os.makedirs(path, exist_ok=True)
     os.chdir(path)
     for descriptor, name in ((1, "stdout"), (2, "stderr")):
         os.dup2(

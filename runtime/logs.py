@@ -239,7 +239,10 @@ class ProgramLog(Log):
         rank = _RANK.get(level, logging.ERROR)
         # Python's handler of last resort prints the bare message, which must then say whose it is.
         prefix = "" if self._logger.hasHandlers() else "mesos-actor: "
-        self._logger.log(rank, prefix + _message(event, cause, fields), extra={"event": event, "fields": fields})
+        message = _message(event, cause, fields)
+        if level == "warning" and fields.keys() == {"text"}:
+            message = "\n  ".join(map(_escaped, str(fields["text"]).split("\n")))
+        self._logger.log(rank, prefix + message, extra={"event": event, "fields": fields})
 
 
 class MemoryLog(Log):

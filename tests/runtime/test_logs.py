@@ -223,6 +223,12 @@ def test_a_program_sees_our_own_log_lines_only_if_it_asks(
     assert [vars(record)["event"] for record in caplog.records] == ["callback_failed", event]
 
 
+def test_advice_for_a_programs_user_is_a_plain_sentence(caplog: pytest.LogCaptureFixture) -> None:
+    ProgramLog().event("warning", "jobs_wait", {"text": "no host has 9 gpus\x1b"})
+
+    assert caplog.messages == ["no host has 9 gpus\\u001b"]
+
+
 def test_the_program_chooses_the_level_at_any_time(caplog: pytest.LogCaptureFixture) -> None:
     log = ProgramLog()
     log.event("info", "unwanted")

@@ -62,7 +62,7 @@ def _of_backlogs(view: View) -> Iterator[Problem]:
             kind=HEAVY_USER,
             severity="warning",
             title=f"{users.heaviest} asks the leading master most",
-            text=f"{users.heaviest_messages:,} of the {users.messages:,} waiting requests of users are from "
+            text=f"{users.heaviest_messages:,} of the {users.messages:,} waiting messages of users are from "
             f"{users.heaviest}. Users are served in turn, so that delays mainly this user.",
             remedy="Look for scripts of this user that ask in a loop, and give them a pause.",
             since_us=view.now_us - users.lasting_us,

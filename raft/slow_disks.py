@@ -19,6 +19,8 @@ SAMPLE_S = 1.0
 """The least time between two samples, so that a stall of a second or two does not fill the window."""
 RETEST_S = 5.0
 """While a master is called slow, an idle leader writes an empty entry this often. Only a write shows a recovery."""
+REPORT_AGAIN_S = 60.0
+"""How often the figure of a slow master is renewed. Each report is a warning in the log."""
 HAND_OVER_AGAIN_S = 30.0
 """The pause after an attempt to hand over, since proposals are refused during each."""
 NO_OP = b"\x01"
@@ -52,8 +54,8 @@ class SlowDisks:
         self._me = me
         self._hand_over_at_s = 0.0
         self._retested_s = 0.0
-        self.reported: dict[str, str] = {}
-        """Each slow master -> its figure, as last reported."""
+        self.reported: dict[str, float] = {}
+        """Each slow master -> when its figure was last reported."""
 
     def timings(self) -> dict[str, Timings]:
         """Return the sync times of this master and of the followers that answer. A master of 0.6 reports none."""
@@ -69,13 +71,15 @@ class SlowDisks:
     def changes(self) -> Iterator[ReportCondition]:
         """Yield the conditions that have begun, changed or ended since the last call."""
         timings = self.timings()
-        before = self.reported
-        self.reported = {name: timings_text(timings[name]) for name in find_slow(timings, before, SLOW_US)}
-        for name in sorted(before.keys() - self.reported.keys()):
+        now_s = self._replica.now_s
+        slow = find_slow(timings, self.reported, SLOW_US)
+        for name in sorted(self.reported.keys() - slow):
+            del self.reported[name]
             yield ReportCondition(f"{SLOW_DISK_CONDITION} of {name}", "")
-        for name, figure in self.reported.items():
-            if figure != before.get(name):
-                text = f"master {name}: its last syncs took {figure}"
+        for name in slow:
+            if now_s >= self.reported.get(name, -math.inf) + REPORT_AGAIN_S:
+                self.reported[name] = now_s
+                text = f"master {name}: its last syncs took {timings_text(timings[name])}"
                 yield ReportCondition(f"{SLOW_DISK_CONDITION} of {name}", text)
 
     def retest(self) -> None:

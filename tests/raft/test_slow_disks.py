@@ -58,6 +58,7 @@ def test_status_names_a_slow_follower_until_it_recovers_even_if_nobody_writes() 
 
     sim.run(50)
     assert not problems(sim)
+    assert len(sim.world.logged("condition")) == 1
     last_index = leader.replica.journal.last_index
     sim.run(20)
     assert leader.leads and leader.replica.journal.last_index == last_index

@@ -23,7 +23,6 @@ from ...protocol.messages.containers import ContainerExited, LaunchContainer
 from ...protocol.messages.exec_sessions import (
     BATCH_BYTES,
     CHUNK_BYTES,
-    TASK_ENDED,
     AttachContainer,
     CloseExec,
     ControlExec,
@@ -136,7 +135,7 @@ class ExecSession(msgspec.Struct):
     exited: ContainerExited | None = None
     """How its container has ended."""
     awaits_cause: bool = False
-    """The port has reported TASK_ENDED, and `exited` is still unknown."""
+    """The port has reported the task's end, and `exited` is still unknown."""
 
     @property
     def notice(self) -> str:
@@ -506,7 +505,7 @@ class ExecSessions:
             return
 
         is_stopped = bool(self._stop_cause(session))
-        if result.error != TASK_ENDED and (session.has_missed_stop or not is_stopped):
+        if not result.is_cut_short and (session.has_missed_stop or not is_stopped):
             self._end(ctx, result)
         elif is_stopped or session.exited is not None:
             self.end_with_task(ctx, result.session)

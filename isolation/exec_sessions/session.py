@@ -32,7 +32,6 @@ from ...protocol.errors import InvalidInput, MesosActorError
 from ...protocol.ids import OperationId
 from ...protocol.messages.exec_sessions import (
     CHUNK_BYTES,
-    TASK_ENDED,
     ControlExec,
     ExecResult,
     ReadExec,
@@ -409,7 +408,7 @@ class SessionProcess(Streams):
     def __init__(self, spawn: SpawnExec, targets: Targets, send: Callable[[ExecResult], None]) -> None:
         def send_with_cause(result: ExecResult) -> None:
             is_last = result.wait_status is not None
-            send(replace(result, error=TASK_ENDED) if is_last and self._is_cut_short else result)
+            send(replace(result, is_cut_short=True) if is_last and self._is_cut_short else result)
 
         super().__init__(spawn.session, spawn.launch.tenant, send_with_cause)
         self._is_cut_short = False

@@ -18,8 +18,6 @@ MAX_READS = 16
 """How many pieces of a session's output may be asked for beyond `ReadExec.offset_bytes`."""
 MAX_WRITES = 8
 """How many WriteExec of a session may be unanswered."""
-TASK_ENDED = "the task has ended before the command"
-"""The port's error for a session of `exec` or ssh, after its last output. The agent adds the cause."""
 
 
 class Window(Value, frozen=True):
@@ -137,6 +135,8 @@ class ExecResult(Message, frozen=True):
     """Why the request failed."""
     notice: Text = ""
     """What the person in the session must know about the task's idle limit. Each answer repeats it while it holds."""
+    is_cut_short: bool = False
+    """From the port, with `wait_status`: the task has ended under `exec` or ssh. The agent makes an error of that."""
 
 
 class SpawnExec(Message, frozen=True):

@@ -17,7 +17,7 @@ from mesos_actor.features.commands.shell.exec_session import shell_status
 from mesos_actor.isolation.images.manifest import OCI_MANIFEST
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed
-from mesos_actor.protocol.messages.exec_sessions import TASK_ENDED, ExecResult, ReadExec, SendSignal, SpawnExec
+from mesos_actor.protocol.messages.exec_sessions import ExecResult, ReadExec, SendSignal, SpawnExec
 from mesos_actor.protocol.messages.values import Command, Volume
 from tests.cluster.real_cluster import until
 from tests.docker.benches import SPEC, TASK, EngineBench, ImageBench, gate, launch_in_image
@@ -144,4 +144,4 @@ def test_a_persons_session_has_its_directory_and_never_takes_the_tasks_end_for_i
     os.kill(task.pid, signal.SIGKILL)
 
     task.tell(ReadExec(ID, "s", len("/bin\n")))
-    assert bench.expect(ExecResult).error == TASK_ENDED
+    assert bench.expect(ExecResult).is_cut_short

@@ -190,7 +190,8 @@ def test_exec_has_the_callers_streams_and_signals_and_the_commands_status(served
     until(lambda: served.cli("exec", job, "--", "true").status == 0, "the task runs")
 
     ended = bash(served, tmp_path, f"echo given | {OURS} exec -i {job} -- sh -c 'cat; exit 7'")
-    assert (ended.returncode, ended.stdout) == (7, "given\n")
+    assert ended.returncode == 7
+    assert ended.stdout == "given\n"
 
     script = "trap 'exit 8' TERM; echo ready; sleep 1000 >/dev/null 2>&1 & wait"
     front = served.spawn_program("entering", [*SERVED_ONLY, "mesos-actor", "exec", job, "--", "sh", "-c", script], None)

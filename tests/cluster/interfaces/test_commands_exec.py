@@ -54,7 +54,8 @@ def test_a_result_has_the_programs_streams_and_status(box: CommandHandle) -> Non
 
     done = run(box, "cat; echo $COLOUR ${PWD##*/} >&2; exit 125", input=data, env={"COLOUR": "red"}, cwd="inner")
 
-    assert (done.returncode, done.stderr) == (125, b"red inner\n")
+    assert done.returncode == 125
+    assert done.stderr == b"red inner\n"
     assert done.stdout == data
     assert run(box, ["true"], input=data).returncode == 0
     assert run(box, "kill -KILL $$").returncode == -signal.SIGKILL

@@ -29,7 +29,6 @@ from mesos_actor.protocol.messages.exec_sessions import (
     BATCH_BYTES,
     MAX_READS,
     MAX_WRITES,
-    TASK_ENDED,
     ControlExec,
     ExecResult,
     ReadExec,
@@ -291,13 +290,13 @@ def test_for_a_person_a_program_that_cannot_start_ends_as_in_a_shell(program: st
 
 
 @pytest.mark.parametrize("script", ["echo last; exec sleep 1000", "echo last; kill -KILL {task} $$"])
-def test_the_end_of_the_task_is_an_error_that_follows_the_output(script: str) -> None:
+def test_the_end_of_the_task_is_reported_after_the_output(script: str) -> None:
     with beside() as bench:
         bench.start(shell(script.format(task=bench.task.pid)), keeps_detached=True)
         assert bench.read() == ExecResult(ID, "s", b"last\n")
         bench.task.kill()
 
-        assert bench.read().error == TASK_ENDED
+        assert bench.read().is_cut_short
 
 
 @pytest.mark.slow

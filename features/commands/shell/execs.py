@@ -23,12 +23,15 @@ from ....runtime.agent_client import AgentRefused, agent_of, read_task
 from ....runtime.client import BUSY_LIMIT_S, FIRST_BUSY_PAUSE_S, MAX_BUSY_PAUSE_S, Client, new_id
 from ....runtime.connection import Connection
 from ..results import CommandLocation
-from .exec_session import REPEAT_S, SILENCE_S, SessionStreams, ask_until_answered, run_beside
+from .exec_session import REPEAT_S, SILENCE_S, SessionStreams, ask_until_answered, run_beside, shell_status
 
 FAILOVER_S = 60.0
 """How long the search for a task waits for a new leader, and then for that leader to hear of the task."""
 MAX_PLACES = 10_000
 """A program that enters more tasks than this asks the leader for them anew."""
+KILL_WAIT_S = 10.0
+"""How long a killed program may take to end. On a file system that hangs, it never does."""
+KILLED_STATUS = 128 + signal.SIGKILL
 OLD_REFUSAL = "only arguments and environment may be set"
 """What an agent of 0.6 says to a directory."""
 
@@ -146,6 +149,7 @@ class _Session:
         self._input = io.BytesIO(call.input)
         self._stdout = bytearray()
         self._stderr = bytearray()
+        self._is_overdue = False
 
     async def run(self) -> CompletedProcess[bytes]:
         """Raises MesosActorError or TimeoutExpired, after which the program may still run."""
@@ -154,14 +158,28 @@ class _Session:
         others = [self._keep_alive()]
         if self._call.input:
             others.append(streams.send(self._read_input))
+        if self._call.timeout_s is not None:
+            others.append(self._kill_at_time_limit(self._call.timeout_s))
 
+        wait_status = await run_beside(streams.receive(self._keep_output), *others)
+        if self._is_overdue and shell_status(wait_status) == KILLED_STATUS:
+            raise self._timeout_error()
         argv = list(self._call.command.argv)
-        try:
-            async with asyncio.timeout(self._call.timeout_s):
-                wait_status = await run_beside(streams.receive(self._keep_output), *others)
-        except TimeoutError:
-            raise TimeoutExpired(argv, self._call.timeout_s or 0, bytes(self._stdout), bytes(self._stderr)) from None
         return CompletedProcess(argv, os.waitstatus_to_exitcode(wait_status), bytes(self._stdout), bytes(self._stderr))
+
+    async def _kill_at_time_limit(self, timeout_s: float) -> None:
+        """The clock alone cannot blame the program: its host may be silent, or its task stopped. So the program is
+        killed, and the agent's report of its end decides."""
+        await asyncio.sleep(timeout_s)
+        self._is_overdue = True
+        request = ControlExec(new_id(), self._name, signal=int(signal.SIGKILL))
+        await ask_until_answered(self._client, self._agent, request, SILENCE_S)
+        await asyncio.sleep(KILL_WAIT_S)
+        raise self._timeout_error()
+
+    def _timeout_error(self) -> TimeoutExpired:
+        argv = list(self._call.command.argv)
+        return TimeoutExpired(argv, self._call.timeout_s or 0, bytes(self._stdout), bytes(self._stderr))
 
     async def kill(self) -> None:
         """Kill the program and end the session, if they exist. An agent that is not reached ends a silent session."""

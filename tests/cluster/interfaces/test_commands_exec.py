@@ -87,6 +87,19 @@ def test_a_cancellation_and_a_time_limit_kill_the_programs_processes(box: Comman
     assert run(box, "flock held true").returncode == 0
 
 
+def test_a_time_limit_blames_only_a_program_that_it_has_killed(commands: Commands, box: CommandHandle) -> None:
+    assert run(box, "sleep 900 & echo ready", timeout_s=1.5).stdout == b"ready\n"  # its pipes stay open for 2 s
+    box.kill(grace_s=0)
+
+    stubborn = commands.start("trap '' TERM; touch ready; sleep 900", kill_grace="5s")
+    until(lambda: run(stubborn, "test -e ready").returncode == 0, "the task ignores its stop signal")
+    future = stubborn.exec("trap '' TERM; touch begun; sleep 900", timeout_s=3)
+    until(lambda: run(stubborn, "test -e begun").returncode == 0, "the program has begun")
+    stubborn.kill()
+    with pytest.raises(MesosActorError, match="was killed"):
+        future.result(PATIENCE_S)
+
+
 def test_more_programs_than_a_host_has_sessions_wait_for_their_turn(box: CommandHandle) -> None:
     async def run_all() -> list[CompletedProcess[bytes]]:
         return await asyncio.gather(*(asyncio.wrap_future(box.exec(f"sleep 1; exit {n}")) for n in range(24)))

@@ -131,7 +131,8 @@ class ExecSession(msgspec.Struct):
     is_of_a_person: bool = False
     """See `SpawnExec.is_of_a_person`."""
     has_missed_stop: bool = False
-    """It began after its task's stop signal, which therefore has not reached its command."""
+    """It began after its task's stop signal, which therefore has not reached its command. Its success counts, but it
+    may fail only because the task's servers have stopped."""
     exited: ContainerExited | None = None
     """How its container has ended."""
     awaits_cause: bool = False
@@ -505,7 +506,8 @@ class ExecSessions:
             return
 
         is_stopped = bool(self._stop_cause(session))
-        if not result.is_cut_short and (session.has_missed_stop or not is_stopped):
+        is_late_success = session.has_missed_stop and result.wait_status == 0
+        if not result.is_cut_short and (is_late_success or not is_stopped):
             self._end(ctx, result)
         elif is_stopped or session.exited is not None:
             self.end_with_task(ctx, result.session)

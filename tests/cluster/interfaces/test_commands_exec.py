@@ -100,6 +100,21 @@ def test_a_time_limit_blames_only_a_program_that_it_has_killed(commands: Command
         future.result(PATIENCE_S)
 
 
+def test_a_failure_in_a_task_that_is_being_stopped_raises(commands: Commands) -> None:
+    script = "trap 'echo stopping' TERM; touch ready; until [ -e end ]; do sleep 0.1; done"
+    stopping = commands.start(script, kill_grace="5m")
+    until(lambda: run(stopping, "test -e ready").returncode == 0, "the task handles its stop signal")
+    stopping.kill()
+    assert next(iter(stopping.output())) == b"stopping\n"
+
+    try:
+        assert run(stopping, "echo still here").stdout == b"still here\n"
+        with pytest.raises(MesosActorError, match="was killed"):
+            run(stopping, "false")
+    finally:
+        stopping.exec("touch end").exception(PATIENCE_S)
+
+
 def test_more_programs_than_a_host_has_sessions_wait_for_their_turn(box: CommandHandle) -> None:
     async def run_all() -> list[CompletedProcess[bytes]]:
         return await asyncio.gather(*(asyncio.wrap_future(box.exec(f"sleep 1; exit {n}")) for n in range(24)))

@@ -72,7 +72,7 @@ class Notice(enum.StrEnum):
     NO_VOLUME = "NO_VOLUME"
     """No volume is mounted where the task's image keeps its data."""
     LAUNCH_EXPIRED = "LAUNCH_EXPIRED"
-    """The host lost touch with the leader during the launch, and has started nothing."""
+    """Nothing was started, because the offer was no longer valid, or because the host lost touch with the leader."""
 
 
 class Reason(enum.StrEnum):
@@ -157,9 +157,6 @@ TELLABLE = (_LIVE - {TaskState.STAGING}) | _ENDS | {TaskState.ERROR}
 """States that an executor may report; the others are reserved for the agent and the master."""
 TERMINAL: frozenset[TaskState] = _ENDS | _LOSSES | {TaskState.ERROR}
 """A task in one of these holds no resources and never changes again."""
-
-ON_INVALID_OFFERS = "launched with invalid offers"
-"""In the message of a task that was dropped, with its whole gang, because its offer was no longer valid."""
 
 TRANSITIONS: dict[TaskState, frozenset[TaskState]] = {
     # ERROR says that the launch was invalid, so it cannot follow a start.

@@ -14,7 +14,7 @@ from ...protocol.messages.operations import AcknowledgeOperation, OperationUpdat
 from ...protocol.messages.scheduler import Accept, AcceptGang, Decline, Offers, OperationResult, Rescind
 from ...protocol.messages.values import Filters, Launch, Offer, Status
 from ...protocol.senders import Sender
-from ...protocol.task_state import ON_INVALID_OFFERS, Reason, Source, TaskState
+from ...protocol.task_state import Notice, Reason, Source, TaskState
 from ..actor import Context, handles
 from .link import LeaderLink
 from .requests import Requests
@@ -88,7 +88,7 @@ class OfferBook:
 
     def _drop(self, agent: AgentId, operations: Sequence[Launch]) -> None:
         """Drop the launches locally: without a master the offers are invalid, and no update would ever arrive."""
-        text = f"Task {ON_INVALID_OFFERS}: no master is connected"
+        text = "Task launched with invalid offers: no master is connected"
         for operation in operations:
             for task_id in arrays.task_ids(operation):
                 status = Status(
@@ -99,6 +99,7 @@ class OfferBook:
                     text,
                     agent,
                     timestamp_us=self.link.ctx.now_us,
+                    notice=Notice.LAUNCH_EXPIRED,
                 )
                 self.requests.defer("on_update", status)
 

@@ -34,7 +34,7 @@ from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Remainder, Resources, total
 from ...protocol.resources.operations import ResourceOperation
 from ...protocol.senders import Sender
-from ...protocol.task_state import ON_INVALID_OFFERS, TERMINAL, Reason, Source, TaskState
+from ...protocol.task_state import TERMINAL, Notice, Reason, Source, TaskState
 from ...protocol.validation import rules as validation
 from ...protocol.validation.container import runs_in_engine
 from ...protocol.validation.network import BRIDGE
@@ -89,6 +89,7 @@ class _Rejection(msgspec.Struct, eq=False):
     reason: Reason
     text: str
     state: TaskState = TaskState.DROPPED
+    has_valid_offers: bool = False
 
 
 class _Outcome(msgspec.Struct, gc=False):
@@ -285,7 +286,7 @@ class Launches(TermPart):
 
     def _rejection(self, framework: FrameworkEntry, message: Accept, problem: str) -> _Rejection:
         """The error to report for each task of an accept whose offers are invalid."""
-        rejection = _Rejection(AgentId(""), Reason.INVALID_OFFERS, f"Task {ON_INVALID_OFFERS}: {problem}")
+        rejection = _Rejection(AgentId(""), Reason.INVALID_OFFERS, f"Task launched with invalid offers: {problem}")
         for offer_id in message.offer_ids:
             void_reason = self.outstanding.void_reason(offer_id)
             if void_reason in _RESCINDED:
@@ -468,11 +469,21 @@ class Launches(TermPart):
         that would outlast its host, or pass its cordon."""
         if grant.agent.cordon is not None and not grant.agent.ready and not _borrow_volumes(tasks):
             refusal = f"{grant.agent.info.hostname} is cordoned, and takes only tasks that mount one of its volumes"
-            self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.INVALID_OFFERS, refusal), tasks)
+            self._drop(
+                ctx,
+                framework,
+                _Rejection(grant.agent.agent_id, Reason.INVALID_OFFERS, refusal, has_valid_offers=True),
+                tasks,
+            )
             return _Outcome(len(tasks), refusal)
 
         if grant.agent.info.ends_us and (text := _outlasting_error(grant.agent, tasks, ctx.now_us)):
-            self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.INVALID_OFFERS, text), tasks)
+            self._drop(
+                ctx,
+                framework,
+                _Rejection(grant.agent.agent_id, Reason.INVALID_OFFERS, text, has_valid_offers=True),
+                tasks,
+            )
             return _Outcome(len(tasks), text)
 
         room = self.limits.task_room(framework.info.principal)
@@ -707,6 +718,8 @@ class Launches(TermPart):
         status = Status(
             task.task_id, state, Source.MASTER, reason, text, agent_id, task.executor_id, timestamp_us=ctx.now_us
         )
+        if reason is Reason.INVALID_OFFERS and not rejection.has_valid_offers:
+            status = replace(status, notice=Notice.LAUNCH_EXPIRED)
         ctx.send(framework.address, Update(framework.framework_id, status))
 
 

@@ -14,7 +14,7 @@ from ...protocol.messages.bounds import MAX_GANG_TASKS
 from ...protocol.messages.scheduler import Accept, AcceptGang
 from ...protocol.messages.values import Launch, Task
 from ...protocol.senders import Sender
-from ...protocol.task_state import ON_INVALID_OFFERS, Reason, TaskState
+from ...protocol.task_state import Reason, TaskState
 from ..actor import Context, handles
 from ..leader_state.entries import FrameworkEntry
 from ..leader_state.offer_table import offers_error
@@ -128,7 +128,7 @@ class GangLaunches(TermPart):
         agents = []
         for accept in message.accepts:
             if problem := offers_error(accept.offer_ids, framework.framework_id, self.outstanding):
-                return TaskState.DROPPED, Reason.INVALID_OFFERS, f"Gang {ON_INVALID_OFFERS}: {problem}"
+                return TaskState.DROPPED, Reason.INVALID_OFFERS, f"Gang launched with invalid offers: {problem}"
             agents += [found.offer.agent_id for found in [self.outstanding.get(accept.offer_ids[0])] if found]
         if count > self.launches.limits.task_room(framework.info.principal):
             text = f"The gang would exceed {self.launches.limits.task_limit_text(framework.info.principal)}"

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from ....protocol.ids import AgentId
 from ....protocol.messages.values import Status
 from ....protocol.ownership import DRAIN, EVICTORS
-from ....protocol.task_state import ON_INVALID_OFFERS, Notice, Reason, TaskState
+from ....protocol.task_state import Notice, Reason, TaskState
 from ....protocol.validation.hosts import MAX_CUT_OFFS
 from ..lost_hosts import FORGIVE_US, LostHosts, after_running, are_too_many, give_up_text, is_host_lost, with_host
 
@@ -118,9 +118,8 @@ def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> AttemptE
         return AttemptEnd.FINISHED
     if state is TaskState.DROPPED and (was_queued or status.reason is Reason.TASK_UNAUTHORIZED or status.taken_port):
         return AttemptEnd.DROPPED
-    if status.reason is Reason.INVALID_OFFERS and ON_INVALID_OFFERS in status.message:
-        return AttemptEnd.DROPPED
-    if status.notice is Notice.LAUNCH_EXPIRED and not spec.gang:  # other ranks may have run
+    # A gang is refused as a whole for an invalid offer. But other ranks may have run while one host was out of touch.
+    if status.notice is Notice.LAUNCH_EXPIRED and (status.reason is Reason.INVALID_OFFERS or not spec.gang):
         return AttemptEnd.DROPPED
     if state in LOST and status.killed_by == DRAIN:  # the loss was announced
         return AttemptEnd.EVICTED

@@ -557,7 +557,9 @@ def test_a_poll_is_held_back_while_the_leader_owes_its_answer() -> None:
     def poll(name: str) -> int:
         return len(sent(bench.acting(lambda f: f.query("frameworks", {"name": name}, "q1"))))
 
-    assert [poll("x"), poll("x"), poll("y"), poll("y")] == [1, 0, 1, 0]
+    for name in ("x", "y"):
+        assert poll(name) == 1
+        assert poll(name) == 0
     bench.get(QueryResult(OperationId("q1")))
     assert poll("y") == 1
 

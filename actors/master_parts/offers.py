@@ -467,7 +467,8 @@ class Offers(TermPart):
         if outstanding is None or outstanding.is_accepted:
             return False
         holder = self.cluster.frameworks[outstanding.framework_id]
-        if self.backoff.is_backed_off(holder.framework_id, holder.info.principal):
+        # A job's answer waits for the registry, so on slow disks it would miss every short turn.
+        if holder.job is None and self.backoff.is_backed_off(holder.framework_id, holder.info.principal):
             return self._is_unanswered_for(ctx, outstanding, BACKOFF_TURN_US)
         if holder.is_dormant or ctx.now_us < holder.reregistered_us + self.settings.offer_patience_ms * 1_000:
             return False  # the time until its scheduler has the offer does not count
@@ -547,7 +548,8 @@ class Offers(TermPart):
             ]
             own_ids = [framework.framework_id for framework in own]
             for framework_id in frameworks:
-                self.backoff.lapsed(framework_id, principal, own_ids, ctx.now_us)
+                is_job = self.cluster.frameworks[framework_id].job is not None
+                self.backoff.lapsed(framework_id, principal, own_ids, ctx.now_us, is_job)
 
             ctx.log("offers_not_answered", principal=principal, frameworks=len(frameworks))
             for framework in own:

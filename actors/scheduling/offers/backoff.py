@@ -127,8 +127,16 @@ class OfferBackoff:
         if backoff is not None and not self.is_backed_off(framework, principal) and framework not in self._present:
             backoff.new.waiting[framework] = None
 
-    def lapsed(self, framework: FrameworkId, principal: Principal, others: Iterable[FrameworkId], now_us: int) -> None:
-        """Record that the framework let offers expire. `others` are the principal's connected frameworks."""
+    def lapsed(
+        self,
+        framework: FrameworkId,
+        principal: Principal,
+        others: Iterable[FrameworkId],
+        now_us: int,
+        is_job: bool = False,
+    ) -> None:
+        """Record that the framework let offers expire. `others` are the principal's connected frameworks. A job's pause
+        does not grow: its scheduler is late when the masters are slow, and the pause would outlast that."""
         backoff = self._backoffs.get(principal)
         if backoff is None:
             backoff = self._backoffs[principal] = PrincipalBackoff()
@@ -139,7 +147,8 @@ class OfferBackoff:
         backoff.drop(framework)
         self._present.discard(framework)
         backoff.silent.waiting = {framework: None} | backoff.silent.waiting
-        (backoff.new if is_new else backoff.silent).back_off(now_us)
+        if not is_job:
+            (backoff.new if is_new else backoff.silent).back_off(now_us)
         backoff.silent.next_us = max(backoff.silent.next_us, now_us + FIRST_PAUSE_US)
         backoff.until_us = now_us + MAX_PAUSE_US
 

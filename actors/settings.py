@@ -126,7 +126,8 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     0: events and audit lines are not written, and are lost with the leader."""
     election_timeout_ms: int = 0
     """How long the leader may be silent before the masters elect another, from 500 ms to 10 s. A killed leader is
-    replaced at once. Give all masters the same value. 0: 500 ms, or 5 s while the leader's host accepts connections."""
+    replaced at once. Give all masters the same value. 0: 500 ms, or 5 s while the leader's host accepts connections.
+    Any other value holds for a busy leader too, even if it is less than 5 s."""
 
     @property
     def ping_timeout_ms(self) -> int:

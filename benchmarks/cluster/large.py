@@ -56,8 +56,6 @@ LONG_SHARE = 0.99
 """Of all CPUs, this share runs the long tasks of one array for each user. The rest runs the jobs that come and go."""
 JOB_S = 150
 """The mean time of a job that comes and goes. At full scale, about eight end and start in each second."""
-ELECTION_TIMEOUT_MS = 5_000
-"""Ten times the default, because the leader waits for cores that it shares with all the hosts."""
 SQUEUE_PAUSE_S = 3
 IN_FLIGHT = 25
 LIMIT_S = 900
@@ -222,7 +220,7 @@ def full(scale: float, minutes: float) -> list[str]:
     hosts = int(HOSTS * scale)
     slots = sum(map(cpus_of, range(hosts)))
     waiting = int(WAITING_JOBS * scale)
-    with fresh_cluster(masters=3, env={"MESOS_ACTOR_MASTER_ELECTION_TIMEOUT_MS": str(ELECTION_TIMEOUT_MS)}) as cluster:
+    with fresh_cluster(masters=3) as cluster:
         site = Site(cluster, int(USERS * scale))
         long_tasks = int(slots * LONG_SHARE) // len(site.users)
         with contextlib.closing(site.fleet):

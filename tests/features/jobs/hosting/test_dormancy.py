@@ -190,8 +190,8 @@ def test_a_leader_that_is_deposed_while_it_loads_the_queue_has_no_effect(monkeyp
 
     sim.run(1.3)  # it has come to the running job
     assert loading.replica.leadership.ready and not processes(sim)
-    loading.host.pause(3_000_000)
-    sim.run(5)
+    loading.host.pause(7_000_000)  # longer than a busy leader may be silent
+    sim.run(9)
 
     assert not loading.schedulers.running
     assert {outcome(sim, job) for job in jobs} == {"finished"}

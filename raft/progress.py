@@ -8,8 +8,15 @@ from msgspec import Struct, field
 
 from ..protocol.ids import Node, Term
 from ..protocol.messages.containers import ReportCondition
-from ..protocol.messages.health import Timings
-from ..protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION, AppendEntries, InstallChunk, LogEntry, Origin
+from ..protocol.messages.raft import (
+    DISK_CONDITION,
+    SILENT_CONDITION,
+    AppendEntries,
+    InstallChunk,
+    LogEntry,
+    Origin,
+    Timings,
+)
 from ..protocol.messages.registry import Followers
 from .log import Journal
 

@@ -6,8 +6,7 @@ import math
 from collections.abc import Iterator
 
 from ..protocol.messages.containers import ReportCondition
-from ..protocol.messages.health import Timings
-from ..protocol.messages.raft import SLOW_DISK_CONDITION
+from ..protocol.messages.raft import SLOW_DISK_CONDITION, Timings
 from ..protocol.slowness import SLOW_FACTOR, TimingWindow, find_slow, timings_text
 from .progress import SILENT_S
 from .replica import Replica

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from ...protocol.ids import AgentId
-from ...protocol.messages.health import SLOW_HANDLER_US, SLOW_SYNC_US, Timings
+from ...protocol.messages.health import SLOW_HANDLER_US, SLOW_SYNC_US
+from ...protocol.messages.raft import Timings
 from ...protocol.slowness import find_slow
 
 

@@ -25,9 +25,9 @@ from .access import AccessTable, HttpSecret, PublishedKeys, SecretValue
 from .base import Message, Value
 from .bounds import All, Data, Few, Id, Indexes, Many, Text
 from .containers import FetchState
-from .health import Timings
 from .history import LaunchOrigin
 from .operations import ResourceState
+from .raft import Timings
 from .values import AgentInfo, Condition, ContainerSpec, ExecutorInfo, FrameworkInfo, Task, TaskReport
 
 # -- agent to master ------------------------------------------------------------------------------------------------

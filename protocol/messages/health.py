@@ -73,14 +73,6 @@ class WriteTimed(Message, frozen=True):
     started_us: int
 
 
-class Timings(Value, frozen=True):
-    """The shortest and the longest of a daemon's last few samples of one duration."""
-
-    least_us: int
-    """0 while there are too few samples."""
-    most_us: int
-
-
 class CheckHost(Message, frozen=True):
     """A launch has failed because of the host, so run the built-in checks now. Only a change is reported."""
 

@@ -13,7 +13,6 @@ from ..ids import Address, ClusterId, OperationId, Term
 from ..releases import FIRST_ROLLING
 from .base import Message, Value
 from .bounds import Few, Id
-from .health import Timings
 
 MAX_BACKUP_BYTES = 1 << 30
 """Larger registry backup files are refused unread. 100,000 agents with their attributes take about 40 MB."""
@@ -30,6 +29,14 @@ UNCHANGED = "unchanged"
 committed list is as the request wants it."""
 MAX_REPLICAS = 7
 """Masters per cluster. Each stores the registry, and every write waits for a majority."""
+
+
+class Timings(Value, frozen=True):
+    """The shortest and the longest of a daemon's last few samples of one duration."""
+
+    least_us: int
+    """0 while there are too few samples."""
+    most_us: int
 
 
 class Origin(Value, frozen=True):

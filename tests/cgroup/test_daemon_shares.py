@@ -17,6 +17,7 @@ from mesos_actor.isolation.cgroups.cgroup import Cgroup
 from mesos_actor.isolation.cgroups.tree import CgroupTree
 from tests.cgroup.conftest import PATIENCE_S, Run
 
+pytestmark = pytest.mark.cgroup
 UNITS = Path(__file__).resolve().parents[2] / "deploy" / "systemd"
 FILES = {"CPUWeight": "cpu.weight", "MemoryMin": "memory.min"}
 MIB = 1 << 20

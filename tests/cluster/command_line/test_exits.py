@@ -29,16 +29,20 @@ def test_the_table_of_exit_statuses_holds(shared: Cluster, tmp_path: Path) -> No
         (Exit.NOT_YET, ("wait", "--for", "0.1", running)),
         (Exit.OUT_OF_TIME, (*small, "--time-limit", "300ms", "--shell", "--", saves_its_state)),
         (Exit.NO_STATUS, (*small, "--", "/no/such/program")),
+        (Exit.NOT_EXECUTABLE, ("exec", running, "--", "/etc/passwd")),
+        (Exit.NO_PROGRAM, ("exec", running, "--", "/no/such/program")),
         (Exit.SIGNAL + signal.SIGKILL, (*small, "--shell", "--", "kill -KILL $$")),
     ]
 
+    until(lambda: shared.cli("exec", running, "--", "true").status == Exit.DONE, "the task runs")
     ended = [(shared.cli(*arguments), status, arguments) for status, arguments in cases]
     (tmp_path / "go").touch()
 
     assert [(arguments, one.status) for one, _, arguments in ended] == [
         (arguments, status) for status, arguments in cases
     ]
-    assert {status for status, _ in cases} >= set(Exit) - {Exit.SIGNAL, Exit.INTERRUPTED}
+    of_others = {Exit.SIGNAL, Exit.INTERRUPTED, Exit.NO_CONNECTION}  # the last is the status of the ssh program
+    assert {status for status, _ in cases} >= set(Exit) - of_others
 
 
 def test_status_exits_with_3_at_a_critical_problem_unless_it_watches(bare: Cluster) -> None:

@@ -85,7 +85,8 @@ def test_the_training_outlasts_the_laptops_network_and_the_agent(away_s: int, cl
         wait_until(lambda: not runs(gpu, "sleep 999"), "the open session has got its hangup")
         start_agent(gpu)
         laptop.heal()
-        wait_until(lambda: "ssh has ended with 255" in laptop.log.read_text(), "ssh does not hang")
+        wait_until(lambda: "ssh has ended with" in laptop.log.read_text(), "ssh does not hang")
+        assert "ssh has ended with 125" in laptop.log.read_text()
 
         last_step = type_line(laptop, "ssh dev.mesos tail -1 train.log")
         follow(laptop, afternoon)

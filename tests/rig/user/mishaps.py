@@ -69,9 +69,14 @@ def _crowd_out_ended_jobs(premises: Premises, office: Office) -> None:
     office.run("mesos-actor cancel $(mesos-actor submit --hold --name last-ended -- true)")
     office.run(f"head -c {BALLAST_BYTES} /dev/urandom >ballast")
 
+    def has_history_taken_all() -> bool:
+        return not any(job.get("awaits_history") for job in premises.operator.rows("registry show")["frameworks"])
+
     def add_ballast() -> bool:
         for _ in range(REGISTRY_BYTES // BALLAST_BYTES + 1):
             office.run("mesos-actor cancel $(mesos-actor submit --hold --uri ballast -- true)")
+            # So small a registry would refuse a job while a few ended ones wait for the history.
+            wait_until(has_history_taken_all, "the history takes the ended jobs", PATIENCE_S)
         return "last-ended" not in str(premises.operator.rows("registry show")["frameworks"])
 
     wait_until(add_ballast, "the registry drops the ended jobs", PATIENCE_S)

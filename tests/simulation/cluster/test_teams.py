@@ -41,6 +41,7 @@ from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import ResourceOperation, create_volume, reserve
+from mesos_actor.protocol.senders import UserBacklog
 from mesos_actor.simulation.cluster.interfaces.gateway import JSON, SimGateway
 from mesos_actor.simulation.world.containers import FakeSandbox
 from mesos_actor.simulation.world.world import InvariantViolation
@@ -451,7 +452,7 @@ def test_a_query_does_not_look_at_another_teams_frameworks_and_roles(what: str) 
 )
 def test_a_query_does_not_read_the_info_of_another_teams_framework(what: str) -> None:
     cluster = (sim := teams()).leader.cluster
-    ctx = Mock(now_us=0, principal="wendy", wall_clock=WallClock, backlog_us=int)
+    ctx = Mock(now_us=0, principal="wendy", wall_clock=WallClock, backlog_us=int, user_backlog=UserBacklog)
     others = [one for one in cluster.frameworks.values() if one.info.principal != "wendy"]
     for one in others:
         del one.info  # reading it raises AttributeError

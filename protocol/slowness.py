@@ -18,7 +18,7 @@ K = TypeVar("K")
 SLOW_FACTOR = 4
 """A host becomes slow at this multiple of its peers' time."""
 RECOVERED_FACTOR = 2
-"""It stays slow until it is below this multiple, or all its samples are short."""
+"""It stays slow until its best and its worst sample are within this multiple of its peers', or all are short."""
 
 
 class TimingWindow:
@@ -38,7 +38,7 @@ class TimingWindow:
 
 
 def find_slow(timings: Mapping[K, Timings], were_slow: Container[K], limit_us: int) -> list[K]:
-    """Return the hosts that are slow now. No time below `limit_us` is slow, and a host without peers never becomes so.
+    """Return the hosts that are slow now. No time below `limit_us` is slow, and neither is a host without peers.
 
     Args:
         timings: The latest report of each host that has one.
@@ -53,11 +53,16 @@ def find_slow(timings: Mapping[K, Timings], were_slow: Container[K], limit_us: i
     typical_least_us = sorted(host.least_us for host in timings.values())[middle]
     typical_most_us = sorted(host.most_us for host in timings.values())[middle]
     begins_us = max(limit_us, SLOW_FACTOR * typical_most_us)
-    lasts_us = max(limit_us, RECOVERED_FACTOR * typical_least_us)
+
+    def is_still_slow(host: Timings) -> bool:
+        is_best_slower = host.least_us > RECOVERED_FACTOR * typical_least_us
+        is_worst_slower = host.most_us > RECOVERED_FACTOR * typical_most_us
+        return host.most_us >= limit_us and (is_best_slower or is_worst_slower)
+
     return [
         name
         for name, host in timings.items()
-        if host.least_us >= begins_us or (name in were_slow and host.most_us >= lasts_us)
+        if host.least_us >= begins_us or (name in were_slow and is_still_slow(host))
     ]
 
 

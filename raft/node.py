@@ -261,7 +261,7 @@ class RegistryPort:
             self._files.close()
             raise
         self.replica.observe = self._observe
-        self._watch_disks_anew()
+        self.slow_disks = SlowDisks(self.replica, self.room.syncs, outlet.node.removeprefix("tcp://"))
         if self.connect is not None:
             self.replica.may_be_up = HostProbes(self.connect, outlet).may_be_up
         if self.begin_copy_check is not None:
@@ -270,9 +270,6 @@ class RegistryPort:
         if opened.journal.cut_bytes:
             self._log("registry_log_cut", "warning", bytes=opened.journal.cut_bytes)
         self._settle_later()
-
-    def _watch_disks_anew(self) -> None:
-        self.slow_disks = SlowDisks(self.replica, self.room.syncs, self._outlet.node.removeprefix("tcp://"))
 
     def use_settings(self, settings: NodeSettings) -> None:
         """Apply the settings that may change while the port runs."""
@@ -665,7 +662,7 @@ class RegistryPort:
                 self._pending = {index: item for index, item in self._pending.items() if item[0] == engine.term}
                 self._outlet.send(self._master, leading)
                 self._conditions = MasterConditions()
-                self._watch_disks_anew()
+                self.slow_disks.begin_term()
                 if self._led_in != engine.term:
                     self._led_in = engine.term
                     self._log("registry_leads", cluster=cluster.cluster_id, term=engine.term)

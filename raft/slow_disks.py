@@ -21,7 +21,10 @@ RETEST_S = 5.0
 REPORT_AGAIN_S = 60.0
 """How often the figure of a slow master is renewed. Each report is a warning in the log."""
 HAND_OVER_AGAIN_S = 30.0
-"""The pause after an attempt to hand over, since proposals are refused during each."""
+"""The pause after an attempt to hand over, since proposals wait during each."""
+CIRCLE_S = 86_400.0
+"""The pause of a master that has handed over, was quick as a follower, and leads again. If leading is what slows a
+disk, the lead would otherwise circle among the masters for ever."""
 NO_OP = b"\x01"
 """An entry that changes nothing (pysyncobj: _COMMAND_TYPE.NO_OP)."""
 
@@ -45,16 +48,24 @@ class SyncTimer:
 
 
 class SlowDisks:
-    """What the leader of one term knows of the speed of the masters' disks. `me` is its own name for people."""
+    """What the leader knows of the speed of the masters' disks. `me` is its own name for people."""
 
     def __init__(self, replica: Replica, own: SyncTimer, me: str) -> None:
         self._replica = replica
         self._own = own
         self._me = me
         self._hand_over_at_s = 0.0
+        self._handed_over_s = -math.inf
         self._retested_s = 0.0
         self.reported: dict[str, float] = {}
         """Each slow master -> when its figure was last reported."""
+
+    def begin_term(self) -> None:
+        """Forget what was reported in earlier terms. Call this when the master begins to lead."""
+        self.reported.clear()
+        own = self._own.window.timings
+        is_still_slow = own is not None and own.least_us >= SLOW_US
+        self._hand_over_at_s = self._handed_over_s + (HAND_OVER_AGAIN_S if is_still_slow else CIRCLE_S)
 
     def timings(self) -> dict[str, Timings]:
         """Return the sync times of this master and of the followers that answer. A master of 0.6 reports none."""
@@ -62,7 +73,7 @@ class SlowDisks:
         found = {
             name: follower.syncs
             for name, follower in replica.leadership.voters.items()
-            if replica.now_s - follower.answered_s <= SILENT_S or name in self.reported
+            if replica.now_s - follower.answered_s <= SILENT_S + _busy_s(follower.syncs)
         }
         found[self._me] = self._own.window.timings
         return {name: timings for name, timings in found.items() if timings is not None}
@@ -109,5 +120,11 @@ class SlowDisks:
         target = max(quicker, key=lambda name: (voters[name].match_index, -timings[name].most_us), default="")
         if not target or replica.leadership.transfer(target):
             return ""
+        self._handed_over_s = replica.now_s
         self._hand_over_at_s = replica.now_s + HAND_OVER_AGAIN_S
         return target
+
+
+def _busy_s(syncs: Timings | None) -> float:
+    """Return how long its disk can keep a live follower from answering. A turn has up to two syncs."""
+    return 0.0 if syncs is None else 2 * syncs.most_us / 1_000_000

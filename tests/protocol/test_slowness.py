@@ -21,6 +21,10 @@ from mesos_actor.protocol.slowness import TimingWindow, find_slow
         ({"a": (2, 400), "b": (2, 90)}, "a", "a"),
         ({"a": (2, 90), "b": (2, 5)}, "a", ""),
         ({"a": (350, 400), "b": (300, 400)}, "a", ""),
+        ({"a": (350, 900), "b": (300, 800)}, "a", ""),
+        ({"a": (350, 400), "b": (2, 9_000)}, "a", "a"),
+        ({"a": (350, 900)}, "a", ""),
+        ({"a": (0, 900)}, "a", ""),
     ],
 )
 def test_only_a_host_that_is_always_much_slower_becomes_slow(

@@ -10,6 +10,7 @@ from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.raft import background_sync
 from mesos_actor.raft.background_sync import Action, BackgroundSyncPort
+from mesos_actor.simulation.cluster.workload import Transfer
 from mesos_actor.testing import SimCluster, faults
 from tests.raft.led_group import led
 from tests.simulation.judge.scenes import problems
@@ -109,3 +110,47 @@ def test_a_leader_whose_sync_thread_waits_for_the_processor_has_no_slow_disk(mon
 
     assert len(starved) > 5
     assert leader.leads and not sim.world.logged("condition")
+
+
+def test_the_lead_does_not_circle_among_disks_that_are_slow_only_under_a_leader() -> None:
+    sim, _ = led(0, 0)
+    term = newest_term(sim)
+    for _ in range(150):
+        for master in sim.masters:
+            master.host.slowness[:] = [faults.Slow(master.name, 0, sync_us=350_000)] if master.leads else []
+        keep_writing(sim, 0.5)
+
+    assert 1 <= newest_term(sim) - term <= len(sim.masters)
+    assert "has a slow disk" in problems(sim)
+
+
+def test_a_master_that_is_still_slow_hands_over_each_time_that_it_gets_the_lead() -> None:
+    sim, slow = led(0, 0)
+    sim.faults.slow(slow, sync_s=0.35, at_s=sim.now_s)
+    keep_writing(sim, 15)
+    sim.play([Transfer(0, sim.masters.index(slow))])
+    sim.until(lambda: slow.leads)
+    keep_writing(sim, 40)
+    assert not slow.leads
+
+
+def test_a_slow_master_that_falls_silent_is_no_longer_said_to_be_slow() -> None:
+    sim, slow = led(0, 0)
+    sim.faults.slow(slow, sync_s=0.35, at_s=sim.now_s)
+    keep_writing(sim, 20)
+    assert "has a slow disk" in problems(sim)
+
+    sim.faults.pause(slow, at_s=sim.now_s, for_s=100)
+    sim.run(15)
+    assert "master-silent" in problems(sim)
+    assert "slow disk" not in problems(sim)
+    assert not any(slow.member in other.registry.slow_disks.timings() for other in sim.masters if other is not slow)
+
+
+def test_a_follower_that_is_silent_only_during_its_syncs_stays_named() -> None:
+    sim, leader = led(0, 0)
+    follower = next(master for master in sim.masters if master is not leader)
+    sim.faults.slow(follower, sync_s=8, at_s=sim.now_s)
+    keep_writing(sim, 100)
+    assert follower.member in leader.registry.slow_disks.reported
+    assert "slow disk" not in str(sim.world.logged("condition_over"))

@@ -64,7 +64,7 @@ ASK_FIRST_S = 0.3
 ASK_AGAIN_S = 1.0
 MAX_ASK_AGAIN_S = 4.0
 """Timeouts of the first and of later attempts. After a timeout, the same or the next master is tried. A master that is
-there and stays silent gets ever more time. The channel sends it the request only once (UnansweredRequests)."""
+there and stays silent gets ever more time. It gets no copy of a request in its queue (UnansweredRequests)."""
 LOOK_AGAIN_S = 0.02
 """The retry delay if a master knows no leader, or names an unresponsive one. An election takes under a second."""
 NOT_NOW = ("deposed", "full", "unavailable")

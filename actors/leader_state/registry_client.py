@@ -29,7 +29,7 @@ from ...protocol.messages.registry import (
     RemoveFramework,
     read_key,
 )
-from ...protocol.messages.scheduler import OperationResult, Teardown
+from ...protocol.messages.scheduler import OperationResult, Subscribe, Teardown
 from ...protocol.ownership import LOCAL, TRUSTED
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
@@ -63,6 +63,13 @@ class PendingRequest(msgspec.Struct, frozen=True):
     sender: Address
     principal: Principal
     message: Message
+
+    def replaces(self, earlier: PendingRequest) -> bool:
+        """Whether `earlier` needs no answer of its own. A gateway sends the requests of many, each with its own id."""
+        if self.sender != earlier.sender or type(self.message) is not type(earlier.message):
+            return False
+        is_copy = getattr(self.message, "operation_id", "") == getattr(earlier.message, "operation_id", "")
+        return is_copy or isinstance(self.message, Subscribe)
 
 
 class Operation(msgspec.Struct, eq=False):
@@ -131,9 +138,8 @@ class Pending:
         return operation
 
     def join(self, operation: Operation, request: PendingRequest) -> None:
-        """Add a request to the operation, replacing an earlier one from the same sender."""
-        kind = type(request.message)
-        kept = [r for r in operation.requests if r.sender != request.sender or type(r.message) is not kind]
+        """Add a request to the operation, in place of an earlier copy."""
+        kept = [earlier for earlier in operation.requests if not request.replaces(earlier)]
         operation.requests = [*kept, request]
         if len(operation.requests) > MAX_REQUESTS:
             operation.requests.remove(

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 from ...protocol.ids import Address, Node, OperationId, actor_of, node_of
+from ...protocol.messages.questions import WhoLeads
 
 if TYPE_CHECKING:
     from ...protocol.messages.base import Message
@@ -16,8 +17,10 @@ if TYPE_CHECKING:
 Report = Callable[[str, Mapping[str, object]], None]
 """Receives the transport's events, such as a failed handshake."""
 LOST_S = 20.0
-"""After this time, and then after twice as long each time, the request is sent again. A master forgets some requests
-when its term ends, and the same master may lead the next term."""
+"""After this time, and then after twice as long each time, the request is sent again although its probe has no answer.
+A master whose inbox is full may have dropped both."""
+PROBE = "probe-"
+"""The start of a probe's operation id. Its number follows."""
 KEEP_S = 30.0
 """A request is forgotten if its caller has not come back for this long."""
 BULK_REQUESTS = ("ReadFile", "ListFiles", "FindRemovals", "SendWorkdir")
@@ -40,7 +43,7 @@ class Channel(Protocol):
 
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
         """Send `message` and return the answer with `operation_id`; None on timeout, or if the link is lost.
-        After a timeout, a master is not sent the same request again, and its late answer counts."""
+        After a timeout, a master gets no copy while the request is in its queue, and its late answer counts."""
 
     async def sleep(self, seconds: float) -> None:
         """Let this time pass."""
@@ -62,6 +65,8 @@ class Pending(msgspec.Struct):
     left_s: float = 0.0
     """When its caller last stopped waiting."""
     answer: Message | None = None
+    probe: int = 0
+    """The number of the probe that has followed its latest copy; 0 if none has."""
 
 
 class UnansweredRequests:
@@ -69,23 +74,40 @@ class UnansweredRequests:
     and `keep` if that wait times out.
 
     A link that stands has delivered the request. A copy would only make a slow leader slower, which would cause more
-    copies: such an overload outlasts its trigger. So a caller who asks again under the same id just goes on waiting.
+    copies: such an overload outlasts its trigger. So a caller who asks again under the same id goes on waiting.
+
+    But a master may forget a request, as when it restarts or too many wait for one write. So one cheap probe follows
+    the request. A master reads a link in order, so once the probe is answered, a copy cannot lengthen the queue.
     """
 
     def __init__(self) -> None:
         #: In the order of `Pending.left_s`.
         self._kept: dict[tuple[Node, OperationId], Pending] = {}
+        self._probes = 0
+        #: master -> the number of the latest probe that it has answered
+        self._answered_probes: dict[Node, int] = {}
 
-    def begin(self, to: Address, operation_id: OperationId, now_s: float) -> tuple[Pending, bool]:
-        """Return the request, which may have its answer already, and whether it must be sent."""
+    def begin(
+        self, to: Address, message: Message, operation_id: OperationId, now_s: float
+    ) -> tuple[Pending, Message | None]:
+        """Return the request, which may have its answer already, and what to send: `message`, a probe or nothing."""
         pending = self._kept.pop((node_of(to), operation_id), None)
         if pending is None:
-            return Pending(now_s + LOST_S, LOST_S), True
-        if pending.answer is not None or now_s < pending.repeat_at_s:
-            return pending, False
+            return Pending(now_s + LOST_S, LOST_S), message
+        if pending.answer is not None:
+            return pending, None
 
-        patience_s = 2 * pending.patience_s
-        return Pending(now_s + patience_s, patience_s), True
+        if 0 < pending.probe <= self._answered_probes.get(node_of(to), 0):
+            return Pending(now_s + LOST_S, LOST_S), message
+        if now_s >= pending.repeat_at_s:
+            patience_s = 2 * pending.patience_s
+            return Pending(now_s + patience_s, patience_s), message
+        if pending.probe or type(message).__name__ == "Join":  # an invitation's holder may send nothing else
+            return pending, None
+
+        self._probes += 1
+        pending.probe = self._probes
+        return pending, WhoLeads(operation_id=OperationId(f"{PROBE}{pending.probe}"))
 
     def keep(self, to: Address, message: Message, operation_id: OperationId, pending: Pending, now_s: float) -> None:
         """Remember a request whose link still stands."""
@@ -98,6 +120,9 @@ class UnansweredRequests:
 
     def store_answer(self, node: Node, operation_id: OperationId, answer: Message) -> bool:
         """Store the first answer to a request that is kept. Returns whether the request is one of those."""
+        number = operation_id.removeprefix(PROBE)
+        if number != operation_id and number.isdecimal():
+            self._answered_probes[node] = int(number)
         pending = self._kept.get((node, operation_id))
         if pending is not None and pending.answer is None:
             pending.answer = answer

@@ -148,18 +148,19 @@ class BlockingChannel:
         if node in _troubled or actor_of(to) != "master" or is_rekeyed:
             raise _Trouble
 
-        pending, must_send = self._unanswered.begin(to, asked, time.monotonic())
+        pending, to_send = self._unanswered.begin(to, message, asked, time.monotonic())
         if pending.answer is not None:
             return pending.answer
 
         if (link := self._links.get(node)) is None:
             link = self._links[node] = _Link(self._context, node, self._ring)
             batch.add("masters", "masters", "", WatchMasters())
-        if must_send:
-            batch.add("master", "client", "", message)
-        else:
-            batch.ping = True  # a slow master answers it at once, so the request keeps its place in the queue
-        link.send(batch)
+        if to_send is not None:
+            batch.add("master", "client", "", to_send)
+        if batch.count:
+            link.send(batch)
+        if to_send is not message:
+            link.send(Batch(ping=True))  # a slow master answers it at once, so the request keeps its place in the queue
 
         while answers := link.receive(deadline_s):
             for listed in answers:

@@ -148,15 +148,15 @@ class _Answers:
 
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
         assert self._outlet is not None, "asked before the client was entered"
-        pending, must_send = self._unanswered.begin(to, operation_id, time.monotonic())
+        pending, to_send = self._unanswered.begin(to, message, operation_id, time.monotonic())
         if pending.answer is not None:
             return pending.answer
 
         future: asyncio.Future[Message | None] = asyncio.get_running_loop().create_future()
         self._waiting[operation_id] = node_of(to), future
         try:
-            if must_send:
-                self._outlet.send(to, message)
+            if to_send is not None:
+                self._outlet.send(to, to_send)
             while timeout_s > 0 and not future.done():
                 await asyncio.wait([future], timeout=min(timeout_s, TICK_S))
                 timeout_s -= TICK_S

@@ -11,7 +11,7 @@ import pytest
 
 from mesos_actor.protocol.ids import Address, OperationId, node_of
 from mesos_actor.protocol.known_masters import KnownMasters
-from mesos_actor.protocol.messages.questions import Query, QueryResult
+from mesos_actor.protocol.messages.questions import Leader, Query, QueryResult, WhoLeads
 from mesos_actor.runtime import client as client_module
 from mesos_actor.runtime.channels import KEEP_S, LOST_S, UnansweredRequests, blocking
 from mesos_actor.runtime.client import Client
@@ -29,6 +29,7 @@ class SlowMaster:
 
     def __init__(self) -> None:
         self.queries: list[tuple[Address, Query]] = []
+        self.probes: list[tuple[Address, WhoLeads]] = []
         self.transport = ZmqTransport(
             security=None, on_deliver=self._note, on_link_lost=lambda _: None, listen="tcp://127.0.0.1:0"
         )
@@ -37,6 +38,8 @@ class SlowMaster:
     def _note(self, _actor: str, sender: Address, _principal: str, _cause: str, message: Any) -> None:
         if isinstance(message, Query):
             self.queries.append((sender, message))
+        elif isinstance(message, WhoLeads):
+            self.probes.append((sender, message))
 
     def answer(self, number: int) -> None:
         sender, query = self.queries[number]
@@ -86,6 +89,7 @@ def test_a_query_is_sent_once_for_each_connection(attempts: list[Address], way: 
 
             assert await asking == [7]
             assert len(master.queries) == connections
+            assert len(master.probes) <= connections
         finally:
             master.transport.close()
 
@@ -138,14 +142,41 @@ def test_a_single_master_that_is_slow_is_not_called_unreachable(attempts: list[A
     asyncio.run(play())
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("way", ["ask", "call"])
+def test_a_query_that_the_master_has_read_and_forgotten_is_repeated(
+    attempts: list[Address], monkeypatch: pytest.MonkeyPatch, way: str
+) -> None:
+    monkeypatch.setattr("mesos_actor.runtime.channels.LOST_S", 10 * PATIENCE_S)
+
+    async def play() -> None:
+        master = SlowMaster()
+        try:
+            asking = asyncio.create_task(asyncio.to_thread(getattr(master.connection, way), lambda c: c.query("roles")))
+            await until(lambda: master.probes)
+            assert len(master.queries) == 1
+
+            sender, probe = master.probes[0]
+            master.transport.send(sender, "master", "", Leader(MASTER, probe.operation_id))
+            master.transport.flush()
+            await until(lambda: len(master.queries) == 2)
+            master.answer(1)
+
+            assert await asking == [7]
+        finally:
+            master.transport.close()
+
+    asyncio.run(play())
+
+
 def seconds_of_sending(to: Address, step_s: int = 1) -> list[int]:
     """When a request is sent whose caller asks in vain for three minutes."""
     unanswered = UnansweredRequests()
     sent_s = []
     for now_s in range(0, 180, step_s):
-        pending, must_send = unanswered.begin(to, QUERY.operation_id, now_s)
+        pending, to_send = unanswered.begin(to, QUERY, QUERY.operation_id, now_s)
         unanswered.keep(to, QUERY, QUERY.operation_id, pending, now_s)
-        if must_send:
+        if to_send is QUERY:
             sent_s.append(now_s)
     return sent_s
 
@@ -161,7 +192,7 @@ def test_an_agent_gets_every_repetition() -> None:
 def test_an_abandoned_request_is_forgotten() -> None:
     unanswered = UnansweredRequests()
     for name, now_s in ((OperationId("old"), 0.0), (OperationId("new"), KEEP_S + 1)):
-        unanswered.keep(MASTER, QUERY, name, unanswered.begin(MASTER, name, now_s)[0], now_s)
+        unanswered.keep(MASTER, QUERY, name, unanswered.begin(MASTER, QUERY, name, now_s)[0], now_s)
 
     node = node_of(MASTER)
     assert not unanswered.store_answer(node, OperationId("old"), QUERY)

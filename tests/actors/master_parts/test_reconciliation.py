@@ -172,6 +172,18 @@ def test_a_repeat_takes_the_place_of_what_was_sent_before() -> None:
     ]
 
 
+def test_the_requests_that_one_gateway_sends_for_two_clients_both_wait() -> None:
+    pending = Pending(9, 1_000)
+    operation = pending.open("s", OperationId("o"), COMMAND, 0)
+    assert operation is not None
+
+    first, second = (Teardown(FrameworkId("f"), operation_id=OperationId(name)) for name in "12")
+    for message in (first, second, first):
+        pending.join(operation, PendingRequest(Address("gateway/x"), Principal("p"), message))
+
+    assert [waiting.message for waiting in operation.requests] == [second, first]
+
+
 def test_only_so_many_requests_wait_for_one_operation() -> None:
     pending = Pending(9, 1_000)
     operation = pending.open("s", OperationId("o"), COMMAND, 0)

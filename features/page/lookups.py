@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context
+from ...protocol.backoff import Backoff
 from ...protocol.fair_bounds import evicted
 from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, Role, id_number, is_sidecar
 from ...protocol.messages.base import Message
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
 MAX_LOOKUPS = 1_000
 RETRY_US = 3 * SECOND_US
 """The pause of a lookup that has found nothing, or something that has not ended."""
+MAX_RETRY_US = 24 * SECOND_US
+"""The pause grows to this while the leader owes the answer, because copies would keep a slow leader overloaded."""
 KEEP_US = 60 * SECOND_US
 """How long found rows stay valid, and how long a lookup is kept that no page uses."""
 MAX_CANDIDATES = 10
@@ -110,6 +113,7 @@ class _Lookup(msgspec.Struct):
     due_us: int = 0
     rows: list[Any] = []
     obstacle: str = ASKING
+    pauses_us: Backoff[int] = msgspec.field(default_factory=lambda: Backoff(RETRY_US, MAX_RETRY_US))
 
 
 class Lookups:
@@ -142,7 +146,7 @@ class Lookups:
             if not lookup.question.operation_id:  # a repetition keeps the id, so that a slow answer still counts
                 operation_id = OperationId(f"{_PREFIX}{ctx.rng.getrandbits(128):032x}")
                 lookup.question = replace(lookup.question, operation_id=operation_id)
-            lookup.due_us = ctx.now_us + RETRY_US
+            lookup.due_us = ctx.now_us + lookup.pauses_us.next()
             ctx.send(leader, on_behalf(lookup.viewer, lookup.question))
 
     def handle_answer(self, ctx: Context, sender: Address, message: Message) -> bool:
@@ -155,6 +159,7 @@ class Lookups:
         if lookup is None or sender != self._asked:
             return True
 
+        lookup.pauses_us.reset()
         if isinstance(message, Refused):
             lookup.obstacle = f"The history cannot be read: {message.text}"
         else:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from ....actors.actor import SECOND_US, Actor, Context, anybody, handles
 from ....actors.composition import Composition, timer
 from ....actors.leader_search import LeaderSearch
+from ....protocol.backoff import Repeats
 from ....protocol.ids import Address, Node, node_of
 from ....protocol.messages.base import Message
 from ....protocol.messages.http import HttpRequest
@@ -24,6 +25,8 @@ WATCH_TIMER = "watch"
 NEXT_TIMER = "next-watch"
 BARRIER_TIMER = "read-barrier"
 BARRIER_RETRY_US = SECOND_US // 2
+MAX_BARRIER_RETRY_US = 4 * SECOND_US
+"""A silent leader gets ever fewer copies of a Watch. It computes each, so they would keep it overloaded."""
 INTERVAL_US = 40_000
 BURST = 25
 """Rate limit on Watches. Without it, a busy scheduler causes two round trips to the leader for each task."""
@@ -57,6 +60,7 @@ class Feed:
         self._is_repeated = False
         """Whether the Watch was repeated and is still unanswered."""
         self.barrier = ReadBarrier()
+        self._urgent_repeats: Repeats[Address] = Repeats(BARRIER_RETRY_US, MAX_BARRIER_RETRY_US)
         self._serve = serve
         self._is_serving_overdue = False
 
@@ -83,6 +87,9 @@ class Feed:
 
     def _ask_urgently(self, ctx: Context) -> None:
         """Have the leader answer the Watch although nothing has changed. It does so for one that is repeated."""
+        if not self._urgent_repeats.admit(self.leader, ctx.now_us):
+            return
+
         ctx.cancel_timer(NEXT_TIMER)
         ctx.send(self.leader, self.mirror.question)
         if not self.mirror.question.copied:  # the pages of a copy are never held back
@@ -117,6 +124,7 @@ class Feed:
             self.contacts += 1
             self._search.found()
         self._is_repeated = False
+        self._urgent_repeats.clear()
         events = self.mirror.apply(message)
         ready = list(self.barrier.release_ready(message))
 

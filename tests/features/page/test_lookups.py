@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import base64
 import json
+from random import Random
 from typing import Any
+from unittest.mock import Mock
 from urllib.parse import urlencode
 
 import pytest
 from msgspec.structs import replace
 
 from mesos_actor.features.page import lookups
-from mesos_actor.protocol.ids import OperationId, Principal, id_number
+from mesos_actor.protocol.ids import Address, OperationId, Principal, id_number
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.history import ENDED_JOBS, HistoryRows
 from mesos_actor.protocol.messages.page import AskOnBehalf
@@ -148,3 +150,18 @@ def test_a_viewer_with_many_lookups_pushes_out_only_his_own(monkeypatch: pytest.
         SimPage(morning.server, "bob", view="framework", id=f"none-{number}")
 
     assert b"loss 42" in morning.open("ann", view="framework", id=morning.job).received
+
+
+def test_an_unanswered_lookup_is_repeated_ever_more_rarely() -> None:
+    table = lookups.Lookups()
+    viewer = Mock(key="ann", principal="ann")
+    ctx = Mock(rng=Random(0))
+    sent_s = []
+    for now_s in range(1, 60):
+        ctx.now_us = now_s * 1_000_000
+        ctx.send.reset_mock()
+        table.look_up(viewer, Query(lookups.UNSET, ENDED_JOBS), ctx.now_us)
+        table.ask(ctx, Address("tcp://10.0.0.1:5050/master"))
+        sent_s += [now_s] * ctx.send.call_count
+
+    assert sent_s == [1, 4, 10, 22, 46]

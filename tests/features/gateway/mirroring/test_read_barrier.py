@@ -10,6 +10,7 @@ from mesos_actor.actors.master_parts import changes
 from mesos_actor.features.gateway.mirroring import read_barrier
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
+from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.simulation.cluster.interfaces.gateway import JSON, SimGateway
 from mesos_actor.simulation.world.http import Exchange
 from mesos_actor.testing import SimCluster, cluster
@@ -84,3 +85,16 @@ def test_no_stream_is_opened_for_a_client_that_left_while_it_waited() -> None:
     sim.run(1)
 
     assert not gateway.actor.page.streams
+
+
+def test_readers_who_keep_asking_do_not_fill_the_queue_of_a_silent_leader() -> None:
+    sim = cluster(1)
+    gateway = page_server(sim, "gateway")
+    sim.run(2)
+    before = sim.leader.led.metrics.received[Watch]
+    sim.faults.pause("master", at_s=sim.now_s, for_s=9)
+    for _ in range(8):
+        sim.run(1)
+        get(gateway, "/state")
+    sim.run(2)
+    assert sim.leader.led.metrics.received[Watch] - before <= 20

@@ -554,6 +554,8 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     refusals: deque[Refusal] = msgspec.field(default_factory=lambda: deque(maxlen=MAX_REFUSALS))
     #: agent -> the reason for declining its last offer, if one was given
     declines: dict[AgentId, str] = {}
+    #: agent with a slow disk -> until when its next offer is held back
+    slow_offers_us: dict[AgentId, int] = {}
     #: its last declared demand, for `why`
     demands: tuple[Demand, ...] = ()
     #: one for each demand; empty if no time limits bind it

@@ -52,6 +52,8 @@ MAX_CHECKED_AGENTS = 100
 """Agents on offer that are compared with a framework's constraints. The rest count as suitable."""
 WITHHELD_US = 1_000_000
 """How long resources withheld from a framework in doubt are not allocated to it again."""
+SLOW_HOST_DELAY_US = DEFAULT_REFUSE_MS * 1_000 + WITHHELD_US
+"""How long a host with a slow disk is kept from a user's framework. The hosts that it has declined return before."""
 MAX_FIRST_OFFERS = 1_000
 """Offers to which `first_offer_patience_ms` applies at one time; older ones have `offer_patience_ms`."""
 FIRST_OFFERS_CHECK_US = 100_000
@@ -286,9 +288,11 @@ class Offers(TermPart):
             self.timers.advance(ctx, "filters", max(MIN_FILTER_WAIT_US, expiry_us - ctx.now_us))
 
     def _filter_allocations(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
-        """Apply the rules that the scheduler core does not know: quarantine, back-off, and the limits of principals."""
+        """Apply the rules that the scheduler core lacks: quarantine, slow hosts, back-off, and principals' limits."""
         if self.cluster.withheld or self.cluster.impaired:
             allocations = self._without_withheld(ctx, allocations)
+        if self.cluster.speeds.disks.slow:
+            allocations = self._put_slow_hosts_last(ctx, allocations)
         if self.backoff:
             allocations = self._limit_backed_off(ctx, allocations)
         if self.cluster.usages:
@@ -389,6 +393,41 @@ class Offers(TermPart):
                 framework.declined(allocation.agent_id, f"withheld by the master, because {why}")
             self._defer(ctx, allocation)
         return kept
+
+    def _put_slow_hosts_last(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
+        """Move the allocations of hosts with a slow disk to the end, and give back those that can wait."""
+        is_slow = self.cluster.speeds.has_slow_disk
+        kept = [allocation for allocation in allocations if not is_slow(allocation.agent_id)]
+        served = {allocation.framework_id for allocation in kept}
+        for allocation in allocations:
+            if not is_slow(allocation.agent_id):
+                continue
+            if self._delays_slow_host(ctx, allocation, has_other_host=allocation.framework_id in served):
+                self._defer(ctx, allocation)
+            else:
+                kept.append(allocation)
+        return kept
+
+    def _delays_slow_host(self, ctx: Context, allocation: Allocation, *, has_other_host: bool) -> bool:
+        """Whether the framework is to try other hosts first. It gets the slow host in the end, since it may need it."""
+        framework = self.cluster.frameworks.get(allocation.framework_id)
+        if framework is None:
+            return False
+
+        # The scheduler core has chosen an exact offer's host as the last. A service is spread to outlive a host.
+        job = self.scheduling.state.frameworks[framework.framework_id].jobs[allocation.role]
+        if job.preferences.is_service or (job.pending is not None and job.pending.is_exact):
+            return False
+
+        if framework.job is not None:  # our own schedulers answer at once, and decline with a filter
+            entries = filter(None, map(self.outstanding.get, self.outstanding.of_framework(framework.framework_id)))
+            is_slow = self.cluster.speeds.has_slow_disk
+            return has_other_host or not all(is_slow(entry.offer.agent_id) for entry in entries)
+
+        if ctx.now_us < framework.slow_offers_us.setdefault(allocation.agent_id, ctx.now_us + SLOW_HOST_DELAY_US):
+            return True
+        del framework.slow_offers_us[allocation.agent_id]
+        return False
 
     def _limit_backed_off(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
         """Filter the allocations so that a framework in doubt has only one offer at a time, or one gang's."""

@@ -461,6 +461,8 @@ def _add_details(view: View, framework: FrameworkEntry, agent: AgentEntry, row: 
     """Add to a refusal what the scheduler core does not know."""
     if row["reason"] == "filtered" and (why := framework.declines.get(agent.agent_id)):
         row["text"] += f" ({why})"
+    elif row["reason"] == "filtered" and view.cluster.speeds.has_slow_disk(agent.agent_id):
+        row["text"] = "the host's disk is slow, so the job is offered other hosts first"
     if row["reason"] == "quota":
         row["advice"] = "wait for tasks to end, or change the quota; see: mesos-actor quota list"
     if row["reason"] != "inactive-agent" or not agent.connected:

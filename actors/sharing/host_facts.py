@@ -122,7 +122,7 @@ class MasterFacts(HostFacts):
         if self._cluster.speeds.has_slow_disk(agent_id):
             return True
         suspect = self._cluster.suspects.get(agent_id)
-        if suspect is None or not suspect.streak:
+        if suspect is None or not suspect.streak or job.pending is None or not job.pending.is_packed:
             return False
         return len(suspect.streak) >= SUSPECT_STREAK or suspect.streak[-1].task.framework_id == job.framework_id
 

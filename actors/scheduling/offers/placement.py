@@ -153,7 +153,7 @@ class Placer:
             ordered.sort(key=lambda host: host.fit_key(shape) if host.agent_id in self._ephemeral else ())
         # A host that fails every task would always have room, and best fit would feed it the whole queue.
         # A host with a slow disk stays the fullest, so best fit would prefer that one too.
-        if pending.is_packed and state.facts.has_suspects():
+        if state.facts.has_suspects():
             ordered.sort(key=lambda host: state.facts.is_suspect(job, host.agent_id))
 
         own = {host.agent_id for host, claim in state.claims.items() if claim.job is job}

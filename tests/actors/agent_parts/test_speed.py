@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 
 import pytest
 
+from mesos_actor import Framework, Offer, Resources, command_task
 from mesos_actor.actors.agent_parts.speed import Speed
 from mesos_actor.testing import SimCluster, faults
-from tests.simulation.judge.scenes import batch, hosts, problems, runs_of
+from tests.actors.problems import listing
+from tests.simulation.judge.scenes import batch, hosts, problems, runs_of, service
 
 pytestmark = pytest.mark.slow
 
@@ -115,3 +118,110 @@ def test_a_host_is_not_compared_with_agents_that_report_nothing(monkeypatch: pyt
     sim.run(50)
     assert len(sim.leader.cluster.speeds.disks.timings) == 1
     assert not problems(sim)
+
+
+def test_a_host_whose_peers_have_left_is_no_longer_called_slower_than_they() -> None:
+    sim, host = sweeping()
+    sim.faults.slow(host, sync_s=1, at_s=sim.now_s)
+    sim.run(40)
+    assert "agent-slow-disk" in problems(sim)
+
+    (peer,) = (agent for agent in sim.agents if agent.name != host)
+    sim.faults.pause(peer, at_s=sim.now_s, for_s=1_000)
+    for second in range(60):  # a worn disk is uneven
+        sim.faults.slow(host, sync_s=3, at_s=sim.now_s + 10 * second, for_s=5)
+    sim.until(lambda: len(sim.leader.cluster.speeds.disks.timings) == 1, 60)
+    sim.run(2)
+    assert "agent-slow-disk" not in problems(sim)
+
+
+def with_slow_host(count: int = 2) -> tuple[SimCluster, str]:
+    """Return a cluster with room on every host, and the host that is known to be slow."""
+    sim = hosts(*["cpus:4"] * count)
+    sim.play([batch(1, "long", 10_000, cpus=0.5)])
+    sim.run(5)
+    (run,) = runs_of(sim, "")
+    sim.faults.slow(run.host, sync_s=1, at_s=sim.now_s)
+    sim.until(lambda: bool(sim.leader.cluster.speeds.disks.slow), 120)
+    return sim, run.host
+
+
+def later_hosts(sim: SimCluster) -> list[str]:
+    """Return the host of each task after the first."""
+    return [run.host for run in runs_of(sim, "")[1:]]
+
+
+class Sweep(Framework):
+    """Keeps three tasks running, on the first offers that come. With `only_host`, declines all other hosts."""
+
+    def __init__(self, only_host: str = "") -> None:
+        self.only_host = only_host
+        self.launched = 0
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        for offer in offers:
+            share = offer.resources.take(Resources.of(cpus=1, mem=32))
+            if share and len(self.tasks) < 3 and self.only_host in ("", offer.hostname):
+                self.launched += 1
+                self.accept(offer, [command_task(f"t{self.launched}", "sleep 2", share)], refuse_s=0)
+            else:
+                self.decline(offer, refuse_s=0)
+
+
+@pytest.mark.parametrize("max_running", [1, 3])
+def test_a_spread_sweep_avoids_a_slow_host(max_running: int) -> None:
+    sim, host = with_slow_host()
+    sim.play([batch(sim.now_s + 1, "sweep", 2, instances=20, max_running=max_running, placement="spread")])
+    sim.run(50)
+    assert len(later_hosts(sim)) == 20
+    assert host not in later_hosts(sim)
+    assert not sim.breaches()
+
+
+def test_a_framework_with_plain_offers_keeps_its_speed_beside_a_slow_host() -> None:
+    healthy = hosts("cpus:4", "cpus:4")
+    sim, _ = with_slow_host()
+    for each in (healthy, sim):
+        each.add_framework(Sweep())
+
+    assert starts_within(sim, 60) >= 0.85 * starts_within(healthy, 60)
+
+
+def test_a_framework_that_wants_only_the_slow_host_gets_it() -> None:
+    sim, host = with_slow_host()
+    sim.add_framework(Sweep(sim.leader.cluster.agents[min(sim.leader.cluster.speeds.disks.slow)].info.hostname))
+    sim.run(15)
+    assert set(later_hosts(sim)) == {host}
+
+
+def test_why_does_not_say_that_a_framework_has_declined_the_slow_host() -> None:
+    class Declining(Framework):
+        def on_offers(self, offers: Sequence[Offer]) -> None:
+            for offer in offers:
+                self.decline(offer)
+
+    sim, _ = with_slow_host()
+    sim.add_framework(Declining())
+    sim.run(2.5)
+    job = max(sim.leader.cluster.frameworks.values(), key=lambda framework: framework.number)
+    assert "disk is slow" in str(listing.rows(sim, "why", framework_id=job.framework_id))
+
+
+@pytest.mark.parametrize(
+    "keys", [{"cpus": 3}, {"constraints": ["hostname:UNIQUE"]}, {"constraints": ["hostname:UNIQUE"], "gang": True}]
+)
+def test_spread_tasks_that_need_the_slow_host_get_it(keys: dict[str, object]) -> None:
+    sim, _ = with_slow_host()
+    sim.play([batch(sim.now_s + 1, "pair", 100, "ann", instances=2, placement="spread", **keys)])
+    sim.run(10)
+    assert len(set(later_hosts(sim))) == 2
+    assert not sim.breaches()
+
+
+@pytest.mark.parametrize("instances", [1, 2, 3])
+def test_a_service_stays_spread_and_takes_the_slow_host_last(instances: int) -> None:
+    sim, host = with_slow_host(3)
+    sim.play([service(sim.now_s + 1, "web", instances=instances)])
+    sim.run(15)
+    assert len(set(later_hosts(sim))) == instances
+    assert (host in later_hosts(sim)) == (instances == 3)

@@ -208,7 +208,7 @@ class Agent(Actor):
 
         self.idle_limits = IdleLimits(self.reports, kills, self.requests, self.gpu_use, self.workload, self.send_pong)
         self.image_lookups = ImageLookups(self.workload)
-        self.departure = Departure(settings, self.registration, self.workload)
+        self.departure = Departure(settings, self.registration, self.workload, self.checkpoints, kills)
         self.shutdown = Shutdown(
             self.registration, self.workload, self.conditions, self.recovery, kills, self.executors, self.queues
         )

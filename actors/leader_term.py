@@ -12,6 +12,7 @@ from ..protocol.errors import InternalError
 from ..protocol.ids import Address, Node
 from ..protocol.job_keys import LIMITED_PRINCIPAL
 from ..protocol.messages.base import Message
+from ..protocol.messages.checkpoints import HOSTS_QUERY as CHECKPOINT_HOSTS_QUERY
 from ..protocol.messages.checkpoints import QUERY as CHECKPOINTS_QUERY
 from ..protocol.messages.registry import AppendAudit, FrameworkRecord, Leading, ProposalRefused
 from ..protocol.messages.scheduler import Refused
@@ -166,6 +167,7 @@ class LeaderTerm:
             self.extensions.add(create(self))
 
         self.operators.add_query(CHECKPOINTS_QUERY, (self.checkpoints.query, number_position))
+        self.operators.add_query(CHECKPOINT_HOSTS_QUERY, (self.checkpoints.query_hosts, number_position))
         kernel_parts = [part for part in vars(self).values() if isinstance(part, TermPart)]
         self.composition.add(
             [*kernel_parts, *self.extensions.parts],

@@ -70,7 +70,8 @@ FULL_DISK_US = 60 * SECOND_US
 """When a disk has stayed full for this long, the checkpoints of ended jobs go early, oldest first. Those
 of jobs with unfetched output files stay."""
 MAX_PARTS = 1_000
-"""Of one user on one agent, since each report lists all parts. Beyond that, those of the user's ended jobs go early."""
+"""Of one user on one agent, since each report lists all parts. Beyond that, those of the user's ended jobs go early,
+unless a job has unfetched output files."""
 
 
 class _Held(msgspec.Struct):
@@ -199,9 +200,11 @@ class Checkpoints:
         key = key_of(run.role, checkpoint.line)
         principal = self._workload.frameworks[run.framework_id].info.principal
         writer = Writer(run.framework_id, run.task.task_id, principal, launch.command.user, checkpoint.is_of_gang)
-        needed = (part for part in self._parts() if part.writer.principal == principal and not part.released_us)
-        if key not in self._records and len(list(needed)) >= MAX_PARTS:
-            text = f"The host holds {MAX_PARTS:,} checkpoints of this user's jobs, until those jobs have ended"
+        if key not in self._records and self._is_full_for(principal):
+            text = (
+                f"The host holds {MAX_PARTS:,} checkpoints of this user's jobs, until those jobs have ended and their "
+                "output files are fetched"
+            )
             ctx.send(local(ctx.name), ContainerFailed(run.container_id, "checkpoint", text))
             return
 
@@ -220,6 +223,15 @@ class Checkpoints:
         if is_merged:  # for another rank
             self._start(ctx, key, checkpoint.number)
         ctx.set_timer(TIMER, 0)
+
+    def _is_full_for(self, principal: str) -> bool:
+        """Whether the user has MAX_PARTS parts here that must stay."""
+        own = [part for part in self._parts() if part.writer.principal == principal]
+        if len(own) < MAX_PARTS:
+            return False
+
+        unfetched = self._unfetched_jobs()
+        return sum(not part.released_us or part.writer.framework_id in unfetched for part in own) >= MAX_PARTS
 
     def _start(self, ctx: Context, key: str, number: int) -> None:
         for container_id, launch in self._held.pop((key, number)).launches.items():
@@ -391,13 +403,12 @@ class Checkpoints:
         stays_full = any(ctx.now_us >= condition.since_us + FULL_DISK_US for condition in full)
         is_deleting = any(record.scratch for record in self._records.values())
         counts = Counter(part.writer.principal for part in self._parts())
-        early = [part for part in unneeded if counts[part.writer.principal] > MAX_PARTS]
-        needs_room = stays_full and not is_deleting
-        unfetched = self._unfetched_jobs() if early or needs_room else ()
-        if needs_room:  # the folder may hold a finished model, and something else may have filled the disk
-            early += (part for part in unneeded if part.writer.framework_id not in unfetched)
+        needs_space = stays_full and not is_deleting
+        early = [part for part in unneeded if needs_space or counts[part.writer.principal] > MAX_PARTS]
+        unfetched = self._unfetched_jobs() if early else ()
+        early = [part for part in early if part.writer.framework_id not in unfetched]  # these may hold finished models
         if early:
-            oldest = min(early, key=lambda part: (part.writer.framework_id in unfetched, part.released_us))
+            oldest = min(early, key=lambda part: part.released_us)
             ctx.warn("checkpoint_removed_early", framework=oldest.writer.framework_id, task=oldest.writer.task_id)
             self._add_scratch(ctx, oldest.key, oldest.version)
 

@@ -15,6 +15,8 @@ class PossibleHosts(NamedTuple):
 
     info: AgentInfo
     number: int
+    has_end: bool = False
+    """Whether each of them leaves after a fixed time."""
 
 
 class HostWait(NamedTuple):

@@ -215,6 +215,19 @@ class Checkpoints(TermPart):
             )
         return Finding(f"its checkpoint was on {hostname}, and no host has it any more", is_final=True)
 
+    def query_hosts(self, view: View, _match: Mapping[str, str], _after: int) -> Iterator[Candidate]:
+        """Yield a row with a `text` if a checkpoint could end with its host, since no other host would outlast that."""
+        away = (record for record in self.cluster.inactive_agents.values() if record.state != "gone")
+        hosts = [host.info for host in (*self.cluster.agents.values(), *away)]
+        has_end = any(host.ends_us for host in hosts) or any(pool.has_end for pool in view.possible_hosts())
+        if has_end and all(host.ephemeral for host in hosts):
+            text = (
+                "the cluster has only ephemeral hosts, and a host that reaches its end time would take the only copy "
+                "of the checkpoint with it; save to shared storage instead, or ask an operator to add one permanent "
+                "agent, which needs disk space but hardly any cpus"
+            )
+            yield "0", {"text": text}.copy, 1
+
     # -- the pass
 
     @timer(TIMER)
@@ -375,7 +388,8 @@ class Checkpoints(TermPart):
         verdicts = {}
         for agent in self.cluster.vacating.values():
             report = self._report_of(agent.agent_id)
-            if report is None or agent.drain is None or not agent.emptied_us:
+            is_due = agent.emptied_us or agent.ends_us  # a host that ends has no time to wait for its other tasks
+            if report is None or agent.drain is None or not is_due:
                 continue
 
             problems: list[str | None] = []

@@ -290,7 +290,8 @@ class Autoscaler(HostSupply):
         for life in self.pools.values():
             if life.pool.max_hosts and not life.record.is_removed:
                 running = sum(host.phase == "running" for host in life.hosts)
-                possible.append(PossibleHosts(describe_host(life.pool), max(0, life.pool.max_hosts - running)))
+                number = max(0, life.pool.max_hosts - running)
+                possible.append(PossibleHosts(describe_host(life.pool), number, has_end=life.pool.lifetime_ms > 0))
         return possible
 
     def wait_of(self, framework_id: FrameworkId) -> HostWait | None:

@@ -12,6 +12,8 @@ ROLE = "-checkpoints"
 """The folders lie among the volumes, under this name, which no role can have."""
 LIVE = "live"
 """The version of the directory that tasks use. So its path is the same in every attempt."""
+HOSTS_QUERY = "checkpoints/hosts"
+"""Has one row, with a `text`, if the cluster's hosts cannot keep a checkpoint."""
 QUERY = "checkpoints/find"
 """Its `match` has `framework_id`, `role` and `checkpoint`, which is a `Checkpoint` as JSON. Its row is a `Finding`."""
 

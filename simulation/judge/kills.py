@@ -14,6 +14,8 @@ from .room import LEAVING_S, Request, Vacancies
 from .sweeps import excuse_of_stop
 from .waiting import may_be_planned_on
 
+CHECKPOINT_NOTICE_S = 600
+"""A host with an end time stops the tasks that have checkpoints this early, within the last fifth of its life."""
 GPU_PATIENCE_S = 60
 ADDRESS_PATIENCE_S = 30
 REFUSAL_PAUSE_S = 3_500
@@ -112,7 +114,10 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
 
     is_shrinking = "pool" in host.attributes and facts.is_pool_shrinking(host.attributes["pool"], time_s)
     is_daemon = facts.is_daemon(process)  # it does not keep an idle host
-    if host.is_ephemeral and (time_s >= host.ends_s - LEAVING_S or is_shrinking or is_daemon):
+    leaving_s: float = LEAVING_S
+    if isinstance(shape, TaskSection) and shape.checkpoint and host.ends_s < NEVER:
+        leaving_s = max(LEAVING_S, min(CHECKPOINT_NOTICE_S, (host.ends_s - host.since_s) / 5) + IN_FLIGHT_S)
+    if host.is_ephemeral and (time_s >= host.ends_s - leaving_s or is_shrinking or is_daemon):
         return Exemption.HOST_LEAVES
     if facts.has_launch_failed(host, time_s) and process.ended_by is EndedBy.AGENT:
         return Exemption.LAUNCH_HAS_FAILED

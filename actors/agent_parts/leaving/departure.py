@@ -10,22 +10,30 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from ....protocol.ids import Address
+from ....protocol.messages.agents import Vacate
 from ....protocol.messages.hosts import EVERY_HOST, POOL_ATTRIBUTE, DrainSelf, HostEnding
 from ....protocol.messages.values import FrameworkInfo
+from ....protocol.ownership import DRAIN
 from ....protocol.senders import Sender
+from ....protocol.task_state import TaskState
 from ...actor import SECOND_US, Context, handles
-from ...composition import timer
+from ...composition import on_event, timer
 from ...settings import AgentSettings
+from ..checkpoints import Checkpoints
 from ..registration import Registration
+from ..task_kills import TaskKills
 from ..workload import PoolLifetime, Workload
 
 TIMER = "departure"
 MAX_NOTICE_US = 60 * SECOND_US
 """The drain begins this long before the end time, but takes at most a fifth of the agent's life."""
+MAX_CHECKPOINT_NOTICE_US = 600 * SECOND_US
+"""Takes the place of MAX_NOTICE_US while the host has checkpoints, which may be large, and must reach another host."""
 MAX_CLOSING_US = 30 * SECOND_US
 """Tasks are stopped this long before the end. Half of it is their grace period, and half is for saving results."""
 MAX_FRESH_US = 30 * SECOND_US
 """A task has its host's whole life if it is launched this soon, and within the first fifth of that life."""
+END_TIME = "its end time is near"
 IDLE_DEADLINE_MS = 3_600_000
 """How long a task may run that was launched just as the idle agent asked to leave."""
 
@@ -50,15 +58,26 @@ class Ending(NamedTuple):
 class Departure:
     """Does nothing on a lasting host."""
 
-    def __init__(self, settings: AgentSettings, registration: Registration, workload: Workload) -> None:
+    def __init__(
+        self,
+        settings: AgentSettings,
+        registration: Registration,
+        workload: Workload,
+        checkpoints: Checkpoints,
+        kills: TaskKills,
+    ) -> None:
         self._settings = settings
         self._registration = registration
         self._workload = workload
+        self._checkpoints = checkpoints
+        self._kills = kills
         self.ends_us = 0
         """As in AgentInfo."""
         self.is_released = False
         """Whether the leader has removed this agent."""
         self._endings: dict[str, Ending] = {}
+        self._checkpoint_drain_us = 0
+        self._is_draining_early = False
         self._is_idle = False
         self._busy_us = 0
         self._connected_us = 0
@@ -70,8 +89,9 @@ class Departure:
         self._busy_us = self._connected_us = ctx.now_us
         exit_us = self._settings.ends_us
         if exit_us:
-            notice_us = min(MAX_NOTICE_US, max(0, exit_us - ctx.now_us) // 5)
-            ending = Ending("its end time is near", exit_us - notice_us, exit_us)
+            longest_notice_us = max(0, exit_us - ctx.now_us) // 5
+            self._checkpoint_drain_us = exit_us - min(MAX_CHECKPOINT_NOTICE_US, longest_notice_us)
+            ending = Ending(END_TIME, exit_us - min(MAX_NOTICE_US, longest_notice_us), exit_us)
             self._endings[ending.reason] = ending
             self.ends_us = ending.eviction_us
             self._note_lifetime(ctx, ending)
@@ -103,6 +123,7 @@ class Departure:
         """Ask for the drain that is due, or give up."""
         ctx.set_timer(TIMER, SECOND_US)
         self._track_idleness(ctx)
+        self._drain_early_for_checkpoints(ctx)
         begun = (ending for ending in self._endings.values() if ending.drain_us <= ctx.now_us)
         ending = min(begun, key=lambda ending: ending.exit_us, default=None)
 
@@ -114,6 +135,29 @@ class Departure:
             self._ask_for_drain(ctx, ending)
         elif ctx.now_us - self._connected_us >= self._settings.orphan_timeout_ms * 1_000:
             self._give_up(ctx, f"it has had no master for {self._settings.orphan_timeout_ms / 1_000:g} s")
+
+    def _drain_early_for_checkpoints(self, ctx: Context) -> None:
+        """Only the start of the drain moves. Its deadline stays, and so the other tasks have all their time."""
+        ending = self._endings.get(END_TIME)
+        if ending is None or not self._checkpoint_drain_us <= ctx.now_us < ending.drain_us:
+            return
+
+        if self._checkpoints.has_unfinished:
+            self._is_draining_early = True
+            self._endings[END_TIME] = ending._replace(drain_us=ctx.now_us)
+            if self._workload.lifetime is not None:
+                self._workload.lifetime = self._workload.lifetime._replace(drain_us=ctx.now_us)
+
+    @on_event("vacating")
+    def stop_checkpoint_writers(self, ctx: Context, vacate: Vacate) -> None:
+        """In an early drain, the tasks with checkpoints get at most half of the time. The rest is for the copies."""
+        if not self._is_draining_early:
+            return
+
+        for run in self._workload.runs():
+            if run.checkpoint_key and run.stream.state is TaskState.RUNNING and not run.overdue:
+                run.killed_by = DRAIN
+                self._kills.evict(ctx, run, warning_ms=None, within_ms=vacate.left_ms // 2)
 
     def _track_idleness(self, ctx: Context) -> None:
         idle_us = self._settings.idle_exit_ms * 1_000

@@ -76,6 +76,8 @@ def admit(
         read(passed)
     if spec.notify:
         _require_mail_program(cluster)
+    if isinstance(spec, BatchSpec) and any(group.checkpoint for group in spec.task):
+        _require_host_for_checkpoints(cluster)
     if spec.parent.isdecimal():
         from ...jobs.shell.names import job_id
 
@@ -138,6 +140,18 @@ def _require_mail_program(cluster: Connection) -> None:
             "notify: this cluster cannot send mail; leave it out, or ask an operator to start the masters with "
             "--mail-program"
         ) from None
+
+
+def _require_host_for_checkpoints(cluster: Connection) -> None:
+    """Raise InvalidInput if a checkpoint could end with its host, and Unavailable if there is no leader."""
+    from ....protocol.messages.checkpoints import HOSTS_QUERY
+
+    try:
+        problems = cluster.query(HOSTS_QUERY)
+    except InvalidInput:
+        return  # a leader of 0.6 knows neither the query nor checkpoints, and refuses the job with that reason
+    if problems:
+        raise InvalidInput(f"checkpoint: {problems[0]['text']}")
 
 
 def _with_defaults(cluster: Connection, spec: BatchSpec, data: Table) -> Table:

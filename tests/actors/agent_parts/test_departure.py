@@ -10,13 +10,14 @@ from mesos_actor import Resources, create_volume, reserve
 from mesos_actor.actors.agent_parts.leaving.departure import Departure
 from mesos_actor.actors.master_parts import launches
 from mesos_actor.features.jobs.batch.group import BatchGroup
+from mesos_actor.protocol.messages.checkpoints import HOSTS_QUERY
 from mesos_actor.protocol.messages.hosts import DrainSelf, HostEnding
 from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.registry import Propose, SetCordon
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
-from tests.features.jobs.job_cluster import ask, rows, submit
-from tests.features.pools.pool_cluster import batch, has_finished, new_id, problems, wait_text
+from tests.features.jobs.job_cluster import ask, instruct, rows, submit
+from tests.features.pools.pool_cluster import batch, has_finished, new_id, problems, wait_text, with_pool
 from tests.simulation.cluster.drain_scene import drain, fail_over, load
 
 RESOURCES = "cpus:4;mem:1024;disk:1024"
@@ -251,3 +252,44 @@ def test_a_lasting_agent_cannot_drain_itself(monkeypatch: pytest.MonkeyPatch) ->
     sim.run(10)
     assert load(sim) == [1]
     assert states(sim) == ["active"]
+
+
+# -- checkpoints
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_held", [False, True])
+def test_checkpoints_leave_minutes_before_the_end_while_other_tasks_keep_their_time(is_held: bool) -> None:
+    sim = cluster(0)
+    add_ephemeral(sim, ends_in_s=900)
+    end_s = sim.now_s + 897
+    training = batch(sim, 1, run_s=9999, checkpoint="out")
+    batch(sim, 1, run_s=9999)
+    sim.until(lambda: len(sim.ledger()) == 2)
+    lasting = sim.add_agent(RESOURCES)
+    if is_held:
+        instruct(sim, training, "update", hold=True)
+
+    sim.run(end_s - 190 - sim.now_s)
+    assert load(sim) == [2, 0]
+    sim.run(60)
+
+    assert load(sim) == [1, 0 if is_held else 1]
+    assert lasting.volumes
+    sim.until(lambda: load(sim)[0] == 0, within_s=140)
+    assert sim.now_s > end_s - 31
+    instruct(sim, training, "update", hold=False)
+    sim.until(lambda: any(process.inherited for process in sim.ledger()))
+
+
+@pytest.mark.parametrize(
+    ("lasting", "lifetime", "ends_in_s", "is_refused"),
+    [(0, "1h", 0, True), (0, "0s", 900, True), (0, "0s", 0, False), (1, "1h", 900, False)],
+)
+def test_checkpoints_need_a_host_that_outlasts_those_with_an_end_time(
+    lasting: int, lifetime: str, ends_in_s: int, is_refused: bool
+) -> None:
+    sim = with_pool(lasting, lifetime=lifetime)
+    add_ephemeral(sim, ends_in_s)
+
+    assert ["one permanent agent" in row["text"] for row in rows(sim, HOSTS_QUERY)] == [True] * is_refused

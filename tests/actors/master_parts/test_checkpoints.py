@@ -291,6 +291,22 @@ def test_a_host_with_too_many_folders_of_a_user_is_passed_over_until_their_job_h
         assert [len(folders(agent)) for agent in sim.agents] == [2, 2]
 
 
+def test_the_bound_on_folders_never_takes_one_with_unfetched_output(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(checkpoints, "MAX_PARTS", 2)
+    sim = cluster(1, resources="cpus:4;mem:1024")
+    saving = spec(command=["sleep", "1"], output_files=["out=/tmp/model"]) | {"output_marker": "marker"}
+    jobs = []
+    for _ in range(3):
+        sim.run(60)
+        jobs.append(submit(sim, "batch", saving))
+    sim.run(0.2)
+    sim.add_agent("cpus:4;mem:1024")
+    sim.run(90)
+
+    keys = {directory.volume_id for agent in sim.agents for directory in agent.volumes}
+    assert keys == {line_key("*", f"{job}/t/0") for job in jobs}
+
+
 def test_a_colleague_cannot_block_a_waiting_job_by_writing_under_its_checkpoints_name() -> None:
     sim = cluster(2, resources="cpus:4;mem:1024")
     job = submit(sim, "batch", spec(command=["sleep", "1"]) | {"hold": True})

@@ -170,7 +170,12 @@ class ExecSessions:
         #: Signals that the port has not confirmed, each with its sender.
         self.signals: dict[OperationId, tuple[Principal, OnResult]] = {}
         self._requests = 0
+        self._since_us = 0
         self.audit = ExecAudit(registration, workload)
+
+    @on_event("recovered")
+    def note_start(self, ctx: Context, _records: object) -> None:
+        self._since_us = ctx.now_us
 
     def __contains__(self, name: str) -> bool:
         return name in self._running or name in self._ended
@@ -239,6 +244,10 @@ class ExecSessions:
             else:
                 then(ctx, session.end or ExecResult(request.operation_id, request.session))
             return session
+        if isinstance(request, StartExec) and request.is_repeat and ctx.now_us < self._since_us + MAX_SILENCE_US:
+            text = "the agent has restarted while the command was being started, so the command may or may not have run"
+            raise ExecRefused("unknown-container", text)
+
         entry = self._entered(ctx, principal, source, request)
         launch = self.launch_of(entry)
         owner = self._workload.frameworks[entry.framework_id].info.principal

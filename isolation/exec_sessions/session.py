@@ -23,7 +23,7 @@ import sys
 import termios
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -41,7 +41,7 @@ from ...protocol.messages.exec_sessions import (
 )
 from ...runtime.own_python import Invocation, own_python, with_packages
 from ..cgroups.out_of_memory import SessionWatch
-from ..launcher.process_tree import kill_descendants
+from ..launcher.process_tree import kill_descendants, stat_of
 from ..pipeline.command import CommandError
 from ..pipeline.threads import Threads
 from ..pipeline.usage import SUPERVISED
@@ -294,7 +294,7 @@ THREAD_NAME = "exec-session"
 EXIT_WAIT_MS = 200
 MAX_EXIT_WAITS = 50
 """How often the supervisor of a closed session is made to continue, and its command is killed."""
-MAX_KEEPERS = 256
+MAX_KEEPERS = 1_024
 """Of one tenant: the supervisors that outlast their sessions, for the sake of detached processes."""
 KEEPER_THREAD_NAME = "exec-keeper of {}"
 KEEPER_WAIT_MS = 5_000
@@ -304,8 +304,32 @@ MAX_LATE_BYTES = 4 * BURST_BYTES
 """Output after that time: more than the pipes hold, so that only a process that goes on writing is cut off."""
 
 
+class _Supervision:
+    """What a session shares with the thread that runs its supervisor."""
+
+    def __init__(self) -> None:
+        self.may_stay = threading.Event()
+        """Once this is set, the supervisor may outlast the session."""
+        self.memory_watch = SessionWatch()
+        self.task_pid = 0
+        """Of the task's command; 0 in Docker Engine."""
+
+    def has_task_ended(self) -> bool:
+        if not self.task_pid:
+            return False
+        stat = stat_of(self.task_pid)
+        return stat is None or stat.is_exiting
+
+
+def _has_writers(pipes: Sequence[int]) -> bool:
+    poll = select.poll()
+    for pipe in pipes:
+        poll.register(pipe, select.POLLHUP)
+    return len(poll.poll(0)) < len(pipes)
+
+
 def _start_supervisor(
-    spawn: SpawnExec, targets: Targets, streams: tuple[int, int, int], control: int, watch: SessionWatch
+    spawn: SpawnExec, targets: Targets, streams: tuple[int, int, int], control: int, supervision: _Supervision
 ) -> subprocess.Popen[bytes]:
     if targets.engine_name(spawn.launch):
         # The engine's client needs the installed packages, and variables such as DOCKER_HOST.
@@ -313,8 +337,9 @@ def _start_supervisor(
         return _popen(Invocation(argv, dict(os.environ)), targets.engine_plan(spawn), streams, control)
     with targets.open(spawn.launch, spawn.pid) as target:
         plan = targets.plan(spawn, target)
+        supervision.task_pid = target.pid
         if spawn.is_of_a_person and target.cgroup:
-            watch.enter(target.cgroup, spawn.launch.command)
+            supervision.memory_watch.enter(target.cgroup, spawn.launch.command)
         env = {SUPERVISED: spawn.launch.container_id}
         python = own_python("-c", with_packages(PROGRAM.format("supervisor")), env=env)
         return _popen(python, plan, streams, target.pidfd, control)
@@ -340,19 +365,13 @@ def _popen(
 
 
 def _run_supervisor(
-    spawn: SpawnExec,
-    targets: Targets,
-    streams: tuple[int, int, int],
-    control: int,
-    may_stay: threading.Event,
-    watch: SessionWatch,
+    spawn: SpawnExec, targets: Targets, streams: tuple[int, int, int], control: int, supervision: _Supervision
 ) -> None:
-    """Start and reap the supervisor, or send the error in its place. Closes the given descriptors. Once `may_stay` is
-    set, the supervisor may outlast the session."""
+    """Start and reap the supervisor, or send the error in its place. Closes the given descriptors."""
     with contextlib.ExitStack() as stack:
         stack.callback(os.close, control)
         try:
-            process = stack.enter_context(_start_supervisor(spawn, targets, streams, control, watch))
+            process = stack.enter_context(_start_supervisor(spawn, targets, streams, control, supervision))
             exited = pidfd_open(process.pid)
         except (MesosActorError, OSError) as error:
             with contextlib.suppress(ConnectionError):  # the session is closed already
@@ -364,7 +383,7 @@ def _run_supervisor(
         stack.callback(os.close, exited)
 
         _await_end_of_session(exited, control)
-        if may_stay.is_set():
+        if supervision.may_stay.is_set():
             threading.current_thread().name = KEEPER_THREAD_NAME.format(spawn.launch.tenant)
             _await_keeper(process.pid, exited)
         else:
@@ -414,13 +433,15 @@ class SessionProcess(Streams):
         self._is_cut_short = False
         #: The command's wait status, while other processes keep its pipes open.
         self._lingering_status: int | None = None
+        #: Whether the command has left processes that may still hold some of its output.
+        self._has_left_writers = False
+        self._pipes: tuple[int, ...] = ()
         self._late_bytes = 0
         self._spawn = spawn
         #: Open output descriptor -> whether it is stderr.
         self._outputs: dict[int, bool] = {}
         self._control = -1
-        self._may_stay = threading.Event()
-        self._memory_watch = SessionWatch()
+        self._supervision = _Supervision()
         self._unread_notice = b""
         try:
             self._start(targets)
@@ -438,7 +459,7 @@ class SessionProcess(Streams):
 
         self._control, control = self._own(*(end.detach() for end in socket.socketpair(type=socket.SOCK_SEQPACKET)))
         streams = self._open_streams()
-        arguments = (self._spawn, targets, streams, control, self._may_stay, self._memory_watch)
+        arguments = (self._spawn, targets, streams, control, self._supervision)
         try:
             threading.Thread(target=_run_supervisor, args=arguments, name=THREAD_NAME, daemon=True).start()
         except RuntimeError as error:
@@ -460,6 +481,7 @@ class SessionProcess(Streams):
             return terminal, terminal, terminal
         (stdin, self._input), (out, stdout), (err, stderr) = (self._own(*os.pipe()) for _ in range(3))
         self._outputs = {out: False, err: True}
+        self._pipes = (out, err)
         return stdin, stdout, stderr
 
     def _on_supervisor(self) -> None:
@@ -471,7 +493,7 @@ class SessionProcess(Streams):
         if told != "":
             self._close(self._control)
         elif self._spawn.keeps_detached:
-            self._may_stay.set()
+            self._supervision.may_stay.set()
         if told == CUT_SHORT:
             self._is_cut_short = True
             self.end(int(signal.SIGKILL))
@@ -479,6 +501,7 @@ class SessionProcess(Streams):
             self._answer(self._spawn.operation_id, told)
         elif self._spawn.keeps_detached and self._terminal < 0 and (self._is_looking or self._outputs):
             self._lingering_status = told
+            self._has_left_writers = _has_writers(self._pipes)
             self._loop.call_later(LINGER_S, lambda: None if self._is_closed else self.end(told))
         else:
             self.end(told)
@@ -500,6 +523,9 @@ class SessionProcess(Streams):
 
     def _on_output(self, status_before: int | None, found: tuple[bytes, bool] | str) -> None:
         if self._lingering_status is not None and not self._outputs:
+            is_within_linger = self._wait_status is None
+            if is_within_linger and self._has_left_writers and self._supervision.has_task_ended():
+                self._is_cut_short = True
             self._wait_status = self._lingering_status
         if status_before is not None and not isinstance(found, str):
             self._late_bytes += len(found[0])
@@ -538,7 +564,7 @@ class SessionProcess(Streams):
     def _next_notice(self, max_bytes: int) -> tuple[bytes, bool]:
         """A kill for memory ends the session or makes its shell print, so a look after each output is enough."""
         has_terminal = self._terminal >= 0
-        if not self._unread_notice and (notice := self._memory_watch.take_notice()):
+        if not self._unread_notice and (notice := self._supervision.memory_watch.take_notice()):
             line = f"\r\nmesos-actor: {notice}\r\n" if has_terminal else f"mesos-actor: {notice}\n"
             self._unread_notice = line.encode()
 

@@ -46,6 +46,8 @@ class StartExec(Message, frozen=True):
 
     Such a session's wait status is always the command's own, or 126 or 127 if the program cannot be started. If the
     task is stopped or ends first, the session ends with an error."""
+    is_repeat: bool = False
+    """The client has sent this before. An agent that has just restarted refuses it, since its command may have run."""
 
 
 class AttachContainer(Message, frozen=True):

@@ -78,6 +78,8 @@ async def ask_until_answered(client: Client, agent: Address, request: Request, l
         if (result := result_of(answer)) is not None:
             return result
         await asyncio.sleep(RECONNECT_S)
+        if isinstance(request, StartExec):
+            request = replace(request, is_repeat=True)
         if isinstance(request, ControlExec):  # a link that has just become narrow still has the old window to deliver
             heard_s = max(client.downloads.of(agent).heard_s, client.uploads.of(agent).heard_s)
             deadline = max(deadline, heard_s + limit_s)

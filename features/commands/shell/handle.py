@@ -146,6 +146,8 @@ class CommandHandle:
             raise InvalidInput("command: is empty; give a program")
         if not all(isinstance(text, str) for text in (*argv, *variables, *variables.values())):
             raise InvalidInput("command, env: give only strings")
+        if not isinstance(input, bytes | bytearray | memoryview):
+            raise InvalidInput(f"input: is a {type(input).__name__}; give bytes, such as text.encode()")
         if timeout_s is not None and not timeout_s > 0:
             raise InvalidInput(f"timeout_s: {timeout_s!r} is not positive; give seconds, or None for no limit")
         if max_bytes < 1:
@@ -154,7 +156,7 @@ class CommandHandle:
         # The directory is never left out, so an agent of 0.6 refuses. Its statuses are not always the program's own.
         program = Command(argv, is_shell, variables, cwd=os.fspath(cwd) or ".", input=bool(input))
         self._thread.check_process()
-        return self._execs.start(self._locate, ExecCall(program, input, timeout_s, max_bytes, truncate))
+        return self._execs.start(self._locate, ExecCall(program, bytes(input), timeout_s, max_bytes, truncate))
 
     async def _locate(self) -> CommandLocation:
         await asyncio.wrap_future(self.started)

@@ -73,7 +73,7 @@ def test_output_is_never_cut_unasked(box: CommandHandle) -> None:
 
 def test_invalid_arguments_are_refused_at_once(box: CommandHandle) -> None:
     wrong: list[dict[str, Any]] = [{"command": []}, {"env": {"A": 1}}, {"timeout_s": 0}, {"max_bytes": 0}]
-    for arguments in wrong:
+    for arguments in (*wrong, {"input": "text"}):
         with pytest.raises(InvalidInput):
             box.exec(**{"command": "true"} | arguments)
 

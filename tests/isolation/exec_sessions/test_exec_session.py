@@ -319,6 +319,22 @@ def test_output_that_follows_the_commands_exit_arrives(stream: int, monkeypatch:
 
 
 @pytest.mark.slow
+def test_a_status_does_not_count_if_the_tasks_end_takes_a_filters_output(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.exec_sessions.session.LINGER_S", 10 * PATIENCE_S)
+    with beside() as bench:
+        bench.start(shell("(sleep 1000; echo late) & exit 0"), keeps_detached=True)
+        bench.runner.run(asyncio.wait_for(_linger(bench.session), LIMIT_S))
+        bench.task.kill()
+
+        assert bench.read().is_cut_short
+
+
+async def _linger(session: SessionProcess) -> None:
+    while session._lingering_status is None:
+        await asyncio.sleep(0.01)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("server", ["sleep 1000", "yes"])
 def test_a_command_that_leaves_a_server_behind_returns(server: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mesos_actor.isolation.exec_sessions.session.LINGER_S", 0.05)

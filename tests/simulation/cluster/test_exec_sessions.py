@@ -115,6 +115,21 @@ def test_no_status_counts_as_the_commands_own_after_its_tasks_stop_signal(is_sto
     assert end.error.endswith("was killed by olga") == is_stopped
 
 
+def test_a_repeated_start_never_runs_the_command_twice() -> None:
+    scene = Scene()
+    repeat = StartExec(ID, "s", scene.task.container_id, Command(("cat",), input=True), is_repeat=True)
+    assert not scene.ask(repeat).error
+
+    (agent,) = (agent for agent in scene.sim.agents if scene.agent.startswith(agent.host.node))
+    agent.crash()
+    agent.start()
+    scene.sim.run(3)
+    assert "may or may not have run" in scene.ask(repeat).text
+
+    scene.sim.run(30)  # only a start that was lost on its way is still repeated now
+    assert not scene.ask(repeat).error
+
+
 def test_a_client_that_returns_after_its_session_has_timed_out_gets_an_error() -> None:
     scene = Scene()
     scene.sim.run(31)

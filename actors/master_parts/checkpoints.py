@@ -218,7 +218,7 @@ class Checkpoints(TermPart):
     def query_hosts(self, view: View, _match: Mapping[str, str], _after: int) -> Iterator[Candidate]:
         """Yield a row with a `text` if a checkpoint could end with its host, since no other host would outlast that."""
         away = (record for record in self.cluster.inactive_agents.values() if record.state != "gone")
-        hosts = [host.info for host in (*self.cluster.agents.values(), *away)]
+        hosts = [agent.info for agent in self.cluster.agents.values()] + [record.info for record in away]
         has_end = any(host.ends_us for host in hosts) or any(pool.has_end for pool in view.possible_hosts())
         if has_end and all(host.ephemeral for host in hosts):
             text = (

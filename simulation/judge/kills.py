@@ -90,6 +90,16 @@ def _has_lost_parent(facts: Facts, job: JobTrace, process: Process) -> bool:
     return all(facts.may_be_given_up(driver, process.signalled_s) for driver in drivers)
 
 
+def _notice_s(facts: Facts, process: Process) -> float:
+    """How long before its host's end a task may be stopped."""
+    host = facts.hosts[process.host]
+    shape = facts.shape_of(process)
+    if not (isinstance(shape, TaskSection) and shape.checkpoint and host.ends_s < NEVER):
+        return LEAVING_S
+    fifth_s = (host.ends_s - host.since_s) / 5
+    return max(LEAVING_S, min(CHECKPOINT_NOTICE_S, fifth_s) + IN_FLIGHT_S)
+
+
 def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
     time_s = process.signalled_s
     host = facts.hosts[process.host]
@@ -114,10 +124,7 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
 
     is_shrinking = "pool" in host.attributes and facts.is_pool_shrinking(host.attributes["pool"], time_s)
     is_daemon = facts.is_daemon(process)  # it does not keep an idle host
-    leaving_s: float = LEAVING_S
-    if isinstance(shape, TaskSection) and shape.checkpoint and host.ends_s < NEVER:
-        leaving_s = max(LEAVING_S, min(CHECKPOINT_NOTICE_S, (host.ends_s - host.since_s) / 5) + IN_FLIGHT_S)
-    if host.is_ephemeral and (time_s >= host.ends_s - leaving_s or is_shrinking or is_daemon):
+    if host.is_ephemeral and (time_s >= host.ends_s - _notice_s(facts, process) or is_shrinking or is_daemon):
         return Exemption.HOST_LEAVES
     if facts.has_launch_failed(host, time_s) and process.ended_by is EndedBy.AGENT:
         return Exemption.LAUNCH_HAS_FAILED

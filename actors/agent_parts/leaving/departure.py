@@ -154,10 +154,17 @@ class Departure:
         if not self._is_draining_early:
             return
 
+        usual_grace_ms = self._endings[END_TIME].closing_us // 2_000
+        within_ms = max(vacate.left_ms // 2, usual_grace_ms)
         for run in self._workload.runs():
-            if run.checkpoint_key and run.stream.state is TaskState.RUNNING and not run.overdue:
+            if not run.checkpoint_key or run.overdue:
+                continue
+
+            if run.stream.state is TaskState.RUNNING:
                 run.killed_by = DRAIN
-                self._kills.evict(ctx, run, warning_ms=None, within_ms=vacate.left_ms // 2)
+                self._kills.evict(ctx, run, warning_ms=None, within_ms=within_ms)
+            elif run.stop_signal_us and not run.stream.terminal:  # its warning may last until the drain's deadline
+                self._kills.evict(ctx, run, warning_ms=None, within_ms=within_ms)
 
     def _track_idleness(self, ctx: Context) -> None:
         idle_us = self._settings.idle_exit_ms * 1_000

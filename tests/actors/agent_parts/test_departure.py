@@ -11,11 +11,12 @@ from mesos_actor.actors.agent_parts.leaving.departure import Departure
 from mesos_actor.actors.master_parts import launches
 from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.protocol.messages.checkpoints import HOSTS_QUERY
+from mesos_actor.protocol.messages.containers import KillContainer
 from mesos_actor.protocol.messages.hosts import DrainSelf, HostEnding
 from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.registry import Propose, SetCordon
 from mesos_actor.simulation.cluster.agents import SimAgent
-from mesos_actor.testing import InvariantViolation, SimCluster, cluster
+from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, instruct, rows, submit
 from tests.features.pools.pool_cluster import batch, has_finished, new_id, problems, wait_text, with_pool
 from tests.simulation.cluster.drain_scene import drain, fail_over, load
@@ -280,6 +281,41 @@ def test_checkpoints_leave_minutes_before_the_end_while_other_tasks_keep_their_t
     assert sim.now_s > end_s - 31
     instruct(sim, training, "update", hold=False)
     sim.until(lambda: any(process.inherited for process in sim.ledger()))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("warning", "grace"), [("1s", "10m"), ("1m", "30s"), ("5m", "30s")])
+def test_a_task_that_is_slow_to_stop_leaves_half_of_the_notice_for_the_copy(warning: str, grace: str) -> None:
+    sim = cluster(0, runs=lambda _launch: Run(duration_us=None, ignores_term=True))
+    add_ephemeral(sim, ends_in_s=900)
+    end_s = sim.now_s + 897
+    batch(sim, 1, checkpoint="out", time_limit=850, warn_before=warning, warn_signal="TERM", kill_grace=grace)
+    sim.until(lambda: len(sim.ledger()) == 1)
+    sim.add_agent(RESOURCES)
+
+    sim.run(end_s - 110 - sim.now_s)  # the notice lasts from 180 s to 30 s before the end
+    assert load(sim) == [1, 0]
+    sim.until(lambda: any(process.inherited for process in sim.ledger()), within_s=20)
+
+
+@pytest.mark.slow
+def test_an_early_drain_that_the_leader_hears_of_late_leaves_the_usual_grace() -> None:
+    sim = cluster(0, runs=lambda _launch: Run(duration_us=None, ignores_term=True))
+    add_ephemeral(sim, ends_in_s=900)
+    end_s = sim.now_s + 897
+    kills: list[Any] = []
+    sim.world.listen(KillContainer, lambda _host, kill: kills.append(kill))
+    batch(sim, 1, checkpoint="out")
+
+    sim.run(end_s - 190 - sim.now_s)
+    for master in sim.masters:
+        master.crash()
+    sim.run(150)
+    for master in sim.masters:
+        master.start()
+    sim.until(lambda: bool(kills), within_s=30)
+
+    assert min(kill.grace_ms for kill in kills) == 15_000
 
 
 @pytest.mark.parametrize(

@@ -14,19 +14,29 @@ from mesos_actor.apps.daemon.config import load_config
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
+UNITS = ROOT / "deploy" / "systemd"
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
 def test_systemd_accepts_the_units(tmp_path: Path) -> None:
-    for unit in (ROOT / "deploy" / "systemd").glob("*.service"):
-        text = re.sub(r"(?<=[=-])/(usr/)?bin/(mesos-actor|kill)", sys.executable, unit.read_text())
-        (tmp_path / unit.name).write_text(text)
+    units = shutil.copytree(UNITS, tmp_path / "units")
+    services = list(units.glob("*.service"))
+    for unit in services:
+        unit.write_text(re.sub(r"(?<=[=-])/(usr/)?bin/(mesos-actor|kill)", sys.executable, unit.read_text()))
 
-    verify = ["systemd-analyze", "verify", *map(str, tmp_path.iterdir())]
-    result = subprocess.run(verify, capture_output=True, text=True, check=False)
+    # systemd also loads the services' slice, with the drop-in beside them.
+    result = subprocess.run(["systemd-analyze", "verify", *services], capture_output=True, text=True, check=False)
 
     assert result.returncode == 0
-    assert [line for line in result.stderr.splitlines() if "mesos-actor-" in line] == []
+    assert [line for line in result.stderr.splitlines() if str(units) in line or "mesos-actor-" in line] == []
+
+
+def test_the_slice_protects_as_much_memory_as_its_units() -> None:
+    def sum_protected_mib(pattern: str) -> int:
+        text = "".join(path.read_text() for path in UNITS.glob(pattern))
+        return sum(int(size.removesuffix("M")) for size in re.findall(r"^MemoryMin=(.*)$", text, re.MULTILINE))
+
+    assert sum_protected_mib("system.slice.d/*.conf") == sum_protected_mib("*.service") > 0
 
 
 def test_the_settings_for_production_are_valid(tmp_path: Path) -> None:

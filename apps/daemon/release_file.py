@@ -34,15 +34,18 @@ def check_release(directory: Path) -> Release | None:
 
     if found < releases.FIRST_ROLLING:
         raise ConfigError(f"{path}: is damaged; delete the file, and start the release that has last run here")
+
+    # The file has no checksum, so a damaged digit reads as another release.
+    hint = f"If {found} has never run here, {path} is damaged"
     if found > releases.THIS:
         raise ConfigError(
             f"work_dir: the upgrade of {directory} to mesos-actor {found} was finished, so {releases.THIS} cannot use "
-            f"it any more; install mesos-actor {found}"
+            f"it any more; install mesos-actor {found}. {hint}"
         )
     if not releases.are_neighbours(found, releases.THIS):
         raise ConfigError(
             f"work_dir: {directory} is of mesos-actor {found}, and an upgrade cannot skip a release; install "
-            f"mesos-actor {Release(found.major, found.minor + 1)}, and finish that upgrade first"
+            f"mesos-actor {Release(found.major, found.minor + 1)}, and finish that upgrade first. {hint}"
         )
     return found
 

@@ -41,5 +41,6 @@ def test_an_older_stop_leaves_the_directory_alone(tmp_path: Path) -> None:
 def test_a_directory_of_another_release_is_refused(tmp_path: Path, text: str, remedy: str) -> None:
     (tmp_path / RELEASE_FILE).write_text(text)
 
-    with pytest.raises(ConfigError, match=remedy):
+    with pytest.raises(ConfigError, match=remedy) as refusal:
         ReleasePort(tmp_path)
+    assert str(tmp_path / RELEASE_FILE) in str(refusal.value)  # a flipped bit can make any of these

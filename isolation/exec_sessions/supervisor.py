@@ -36,7 +36,15 @@ from ..launcher.process_tree import (
     stat_of,
 )
 from ..launcher.program import UMASK
-from ..launcher.spawn import DEFAULT_PATH, bind_to_processors, enter_cgroup, execute, resolve
+from ..launcher.spawn import (
+    DEFAULT_PATH,
+    OOM_SCORE_FILE,
+    bind_to_processors,
+    drop_oom_protection,
+    enter_cgroup,
+    execute,
+    resolve,
+)
 from ..portable_calls import pidfd_open
 from ..spawn_errors import SpawnError, error_text, step
 
@@ -172,7 +180,9 @@ def _execute(plan: dict[str, Any]) -> NoReturn:
 
 def _confine(plan: dict[str, Any], task: int) -> None:
     if plan.get("oom_score_adj"):
-        write_file("/proc/self/oom_score_adj", b"%d" % plan["oom_score_adj"])
+        write_file(OOM_SCORE_FILE, b"%d" % plan["oom_score_adj"])
+    else:
+        drop_oom_protection()
     if plan["cgroup"]:
         enter_cgroup(plan["cgroup"])
     bind_to_processors(plan.get("processors", ()))

@@ -37,6 +37,7 @@ OUTPUT_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
 _MAX_SHEBANG_BYTES = 256
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 _NOT_A_FILE = (errno.ELOOP, errno.EISDIR, errno.ENXIO)
+OOM_SCORE_FILE = "/proc/self/oom_score_adj"
 DEFAULT_PATH = "/usr/local/bin:/usr/bin:/bin"
 """Where programs are looked for when the container has no PATH."""
 
@@ -273,6 +274,14 @@ def enter_cgroup(path: str, pid: int = 0) -> None:
         write_file(path, b"%d" % pid)
 
 
+def drop_oom_protection() -> None:
+    """Give up a negative oom_score_adj that this process has inherited from the agent, so that the kernel kills tasks
+    first when the host runs out of memory. Raises SpawnError."""
+    with step("reset oom_score_adj"), open(OOM_SCORE_FILE, "rb", buffering=0) as score:
+        if score.read(1) == b"-":
+            write_file(OOM_SCORE_FILE, b"0")
+
+
 def _begin_entering_cgroup(program: Program) -> Callable[[], object]:
     """Enter the program's cgroup, or return the function that does so after the mounts: locking them takes a second
     process, which a limit of one would refuse. Helpers that stay must start in the cgroup. Raises SpawnError."""
@@ -383,6 +392,7 @@ def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int)
         os.setsid()
         signal.set_wakeup_fd(-1)
         close_descriptors(writer, stdin, to_relay)  # a slow child must not hold the lock, or another task's input
+        drop_oom_protection()
         identity = identity_of(program)
         finish_entering = _begin_entering_cgroup(program)
         for number in RESET_SIGNALS:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from ..confinement import syscalls as linux_calls
 from ..confinement.namespaces import close_all_but
 from ..confinement.wait_loops import FAILED
-from ..launcher.spawn import RESET_SIGNALS
+from ..launcher.spawn import RESET_SIGNALS, drop_oom_protection
 from ..launcher.wire import pack
 from .terms import REFUSED
 
@@ -28,6 +28,7 @@ def fork(serve: Callable[[socket.socket, socket.socket], None], launcher: socket
             gc.freeze()  # the launcher's garbage would close descriptors whose numbers are ours by then
             os.setsid()
             end_with_parent(parent)
+            drop_oom_protection()
             linux_calls.prctl(linux_calls.PR_SET_DUMPABLE, 0)
 
             signal.set_wakeup_fd(-1)

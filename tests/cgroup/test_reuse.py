@@ -83,6 +83,34 @@ def test_each_task_has_its_own_limits_and_usage(job: Job) -> None:
     assert job.expect(ContainerExited, job.last.container_id).exit_status == 0
 
 
+@pytest.fixture
+def _protected_agent() -> Iterator[None]:
+    """Give this process the OOMScoreAdjust of the agent's systemd unit."""
+    score = Path("/proc/self/oom_score_adj")
+    before = score.read_text()
+    score.write_text("-500")
+    yield
+    score.write_text(before)
+
+
+@pytest.mark.usefixtures("_protected_agent")
+def test_no_task_or_session_inherits_the_protection_from_the_oom_killer(job: Job) -> None:
+    # Nor may a task without privileges take the protection back.
+    script = "echo -500 2>/dev/null >/proc/self/oom_score_adj; cat /proc/self/oom_score_adj"
+    job.become("team")
+    assert job.run(script) == "0"  # the first task has a container of its own
+    assert Path(f"/proc/{job.launcher_pid()}/oom_score_adj").read_text() == "-500\n"
+
+    job.framework = FRAMEWORK
+    job.resources = Resources.of(cpus=1, mem=64)
+    runner = job.warm_up()
+    command = replace(job.command, argv=(f"echo score $({script}); exec sleep 1000",), shell=True)
+    task = RunningTask(job, command, "score", has_cgroups=True, secrets=job.last.secrets, **job.rights)
+    assert task.pid in (runner, *tree.children_of(runner))
+    assert task.output.strip() == "score 0"
+    assert task.run(script) == ("0\n", 0)
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["team", "client-image"])
 def test_a_task_is_entered_and_stopped_after_its_launcher_and_agent_have_died(job: Job, kind: str) -> None:

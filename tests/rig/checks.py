@@ -16,7 +16,7 @@ from mesos_actor.simulation.judge.record import (
 )
 from mesos_actor.simulation.judge.verdict import judge
 from tests.rig.leaders import Lead, terms_with_two_leaders
-from tests.rig.ledger import HistoryRow, add_history, add_launches, add_pulls, read_ledger
+from tests.rig.ledger import HistoryRow, add_history, add_launches, add_lost_launches, add_pulls, read_ledger
 from tests.rig.nodes import program
 from tests.rig.premises import Premises
 
@@ -41,6 +41,7 @@ def complete_record(premises: Premises) -> Record:
     history = msgspec.convert(rows, list[HistoryRow])
     add_history(record, history, premises.rented_names)
     add_launches(record, history)
+    add_lost_launches(record)
     add_pulls(record, history, premises.rented_names)
     return record
 

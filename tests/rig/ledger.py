@@ -6,11 +6,12 @@ appends `effect NAME` each time that it runs.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
+from mesos_actor.features.jobs.summary import instance_of
 from mesos_actor.simulation.judge.files import BatchFile, ServiceFile
 from mesos_actor.simulation.judge.record import (
     NEVER,
@@ -154,6 +155,35 @@ def add_launches(record: Record, rows: Iterable[HistoryRow]) -> None:
     for process in record.processes:
         if accepted_us := times_us.get((process.job_id, process.task_id)):
             process.launched_s = accepted_us / 1e6 - record.epoch_s
+
+
+def add_lost_launches(record: Record) -> None:
+    """Add the replacements of killed tasks that were sent to a host that was away, and so never started.
+
+    Such a launch is in neither the ledger nor the history. Its trace is that the instance's attempts skip a number.
+    """
+    started: defaultdict[tuple[str, str], list[int]] = defaultdict(list)
+    for process in record.processes:
+        started[process.job_id, instance_of(process.task_id)].append(_attempt_of(process))
+
+    for process in record.processes:
+        attempt = _attempt_of(process)
+        later = [number for number in started[process.job_id, instance_of(process.task_id)] if number > attempt]
+        is_next_skipped = bool(later) and attempt + 1 not in later
+        if process.ended_by is not EndedBy.SCHEDULER or not is_next_skipped:
+            continue
+
+        time_s = process.signalled_s
+        away = [trouble for trouble in record.troubles if trouble.kind is TroubleKind.AWAY]
+        hosts = [trouble.host for trouble in away if trouble.start_s <= time_s <= trouble.end_s]
+        record.troubles += (Trouble(TroubleKind.LAUNCH, host, time_s, time_s) for host in hosts)
+
+    record.troubles.sort(key=lambda trouble: trouble.start_s)
+
+
+def _attempt_of(process: Process) -> int:
+    number = process.task_id.partition(":")[0].removeprefix(instance_of(process.task_id).partition(":")[0])
+    return int(number.removeprefix(".") or 0)
 
 
 def add_pulls(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[str, str]) -> None:

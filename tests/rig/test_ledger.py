@@ -12,7 +12,7 @@ import pytest
 from mesos_actor.simulation.judge.files import read_file
 from mesos_actor.simulation.judge.record import Host, JobTrace, Record, Trouble, TroubleKind, Version
 from mesos_actor.simulation.judge.verdict import judge
-from tests.rig.ledger import HistoryRow, add_launches, add_pulls, read_ledger
+from tests.rig.ledger import HistoryRow, add_launches, add_lost_launches, add_pulls, read_ledger
 
 FIRST = "1 c1 start a1 job t.0 0"
 SECOND = ["30 c2 start a1 job t.0 0", "39 c2 end 0"]
@@ -59,6 +59,22 @@ def test_only_the_pull_of_an_image_explains_a_late_start(
     add_pulls(record, [HistoryRow("job", "t.0", "a1", cpus_milli=1_000, message="", **times_us)], {})
 
     assert broken_promises(["150 c1 start a1 job t.0 0", "159 c1 end 0"], record) == promises
+
+
+@pytest.mark.parametrize(
+    ("next_id", "other_back_s", "is_broken"), [("t.0.2", 70, False), ("t.0.1", 70, True), ("t.0.2", 59, True)]
+)
+def test_a_kill_at_a_return_needs_a_launch_that_another_host_has_lost(
+    next_id: str, other_back_s: float, is_broken: bool
+) -> None:
+    record = one_batch(80)
+    record.hosts.append(Host(name="a2", amounts=record.hosts[0].amounts))
+    record.troubles += [Trouble(TroubleKind.AWAY, "a1", 2, 60), Trouble(TroubleKind.AWAY, "a2", 58, other_back_s)]
+    lines = [FIRST, "61 c1 signal", "61 c1 end -15", f"70 c2 start a1 job {next_id} 0", "79 c2 end 0"]
+    record.processes = read_ledger(lines, record)
+    add_lost_launches(record)
+
+    assert ("kills-have-causes" in [breach.promise for breach in judge(record)]) is is_broken
 
 
 def test_a_power_cut_explains_a_silent_witness() -> None:

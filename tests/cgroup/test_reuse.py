@@ -94,11 +94,11 @@ def _protected_agent() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("_protected_agent")
-def test_no_task_or_session_inherits_the_protection_from_the_oom_killer(job: Job) -> None:
+def test_no_reused_container_or_session_inherits_the_protection_from_the_oom_killer(job: Job) -> None:
     # Nor may a task without privileges take the protection back.
     script = "echo -500 2>/dev/null >/proc/self/oom_score_adj; cat /proc/self/oom_score_adj"
     job.become("team")
-    assert job.run(script) == "0"  # the first task has a container of its own
+    assert job.run(script) == "0"
     assert Path(f"/proc/{job.launcher_pid()}/oom_score_adj").read_text() == "-500\n"
 
     job.framework = FRAMEWORK

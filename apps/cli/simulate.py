@@ -16,6 +16,7 @@ from ...protocol.errors import ConfigError
 from ...protocol.resources.bundle import Attributes
 from ...runtime.progress import activity
 from ...simulation.cluster.cluster import BrokenPromise
+from ...simulation.judge.promises import SLOW_CAUSES
 from ...simulation.runs import failure_report as diagram
 from ...simulation.runs import fuzzer
 from ...simulation.runs.failure_report import concerning, first_difference, tell
@@ -31,6 +32,7 @@ from .simulate_files import simulate_files
 
 TOLD_EVERY_S = 5.0
 MAX_JOBS = 256
+MAX_SEEDS_PER_CAUSE = 10
 RUNS = 100
 BAD_DAYS = 20
 HOSTS = 3
@@ -54,6 +56,7 @@ def sim(
     queues: Annotated[
         bool, Option("--queues", help="Draw only queues, offers and preemption. Such runs are about ten times faster.")
     ] = False,
+    strict: Annotated[bool, Option("--strict", help="Fail also if the cluster was only slower than promised.")] = False,
     check: Annotated[
         bool,
         Option(
@@ -92,8 +95,9 @@ def sim(
     With files, play those jobs through bad days, and print how long each service was down and how much work each batch
     repeated. The exit status is 1 if a job can never start.
 
-    Without files, search for bugs in the cluster until a run fails. A run that breaks an invariant or a promise is
-    shrunk, summarised, and written to a replay file; the exit status is 1.
+    Without files, search for bugs in the cluster until a run fails. A run in which the cluster does something wrong
+    is shrunk, summarised, and written to a replay file; the exit status is 1. Runs in which the cluster was only slower
+    than promised are listed by cause, and fail only with --strict.
 
     \b
     Example: mesos-actor sim web.toml sweep.toml --hosts 4
@@ -104,6 +108,7 @@ def sim(
     of_search = {
         "--jobs": jobs is not None,
         "--queues": queues,
+        "--strict": strict,
         "--keep-going": keep_going,
         "--reach": reach is not None,
     }
@@ -122,14 +127,16 @@ def sim(
     if keep_going:
         _refuse_options(of_shrinking, "with --keep-going")
 
-    seen = _search(seeds, jobs or _count_cores(), keep_going, reach, queues=queues)
+    seen = _search(seeds, jobs or _count_cores(), keep_going, reach, queues=queues, strict=strict)
+    if seen.slowness:
+        _print_slowness(seen, queues=queues)
     if not seen.failures:
-        print("no invariant or promise was broken")
+        print("no work or data was harmed" if seen.slowness else "no invariant or promise was broken")
         return
     if keep_going:
-        _print_failures(seen, queues=queues)
+        _print_failures(seen, queues=queues, strict=strict)
     else:
-        _shrink_and_tell(fuzzer.as_drawn(min(seen.failures), queues=queues), shrink_time, output)
+        _shrink_and_tell(fuzzer.as_drawn(min(seen.failures), queues=queues, strict=strict), shrink_time, output)
     raise SystemExit(1)
 
 
@@ -174,7 +181,7 @@ class _ProgressNotes:
             note(text)
 
 
-def _search(seeds: range, jobs: int, keep_going: bool, reach: Path | None, *, queues: bool) -> Seen:
+def _search(seeds: range, jobs: int, keep_going: bool, reach: Path | None, *, queues: bool, strict: bool) -> Seen:
     if reach is not None:
         write_file(reach, "", f"--reach {reach}")  # a wrong path should not show only after a long search
     notes = _ProgressNotes()
@@ -189,7 +196,9 @@ def _search(seeds: range, jobs: int, keep_going: bool, reach: Path | None, *, qu
             note(f"seed {failed} fails: {seen.failures[failed]}")
 
     with activity(f"0 of {len(seeds)} runs") as shown:
-        seen = fuzzer.search(seeds, jobs, told, queues=queues, keep_going=keep_going, with_lines=reach is not None)
+        seen = fuzzer.search(
+            seeds, jobs, told, queues=queues, strict=strict, keep_going=keep_going, with_lines=reach is not None
+        )
     print(f"{seen.runs} runs, {seen.virtual_us / 1e6:,.0f} virtual s, {fuzzer.rate(seen, notes.began_s)}")
     _print_coverage(seen)
 
@@ -201,11 +210,23 @@ def _search(seeds: range, jobs: int, keep_going: bool, reach: Path | None, *, qu
     return seen
 
 
-def _print_failures(seen: Seen, *, queues: bool) -> None:
+def _print_slowness(seen: Seen, *, queues: bool) -> None:
+    seeds = {seed for texts in seen.slowness.values() for seed in texts}
+    print(f"in {len(seeds)} of {seen.runs} runs, the cluster was slower than promised:")
+    for cause, texts in sorted(seen.slowness.items()):
+        print(f"  {cause}: {SLOW_CAUSES[cause]}")
+        for seed in sorted(texts)[:MAX_SEEDS_PER_CAUSE]:
+            print(f"    seed {seed}: {texts[seed].removeprefix(f'{cause}: ')}")
+        if len(texts) > MAX_SEEDS_PER_CAUSE:
+            print(f"    and {len(texts) - MAX_SEEDS_PER_CAUSE} more")
+    print(f"to look into one: {fuzzer.command_for(min(seeds), queues=queues, strict=True)}")
+
+
+def _print_failures(seen: Seen, *, queues: bool, strict: bool) -> None:
     print(f"{len(seen.failures)} of {seen.runs} runs failed:")
     for seed, text in sorted(seen.failures.items()):
         print(f"  seed {seed}: {text}")
-    print(f"to shrink one: {fuzzer.command_for(min(seen.failures), queues=queues)}")
+    print(f"to shrink one: {fuzzer.command_for(min(seen.failures), queues=queues, strict=strict)}")
 
 
 def _shrink_and_tell(failing: fuzzer.FailingRun, limit_s: float, output: Path) -> None:
@@ -267,6 +288,8 @@ def replay(
             )
         raise SystemExit(_replay_test(found.test, file.absolute(), trace, mermaid, svg))
     run = _play(found.trial, until, pdb)
+    if run.broken is None and run.slowness and until is None:  # a replay fails for both grades
+        run = _play(replace(found.trial, tolerates_slowness=False), until, pdb)
     lines = run.sim.world.trace() if run.sim is not None else []
     if trace:
         print("\n".join(lines))

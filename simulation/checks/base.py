@@ -92,6 +92,16 @@ class ClusterInvariant:
         """Raise InvariantViolation with this invariant's name and `text`."""
         raise InvariantViolation(f"{self.name}: {text}")
 
+    def fail_as_slow(self, text: str) -> None:
+        """Like `fail`, for a violation of the grade *slow*. A cluster that tolerates those notes it and runs on.
+
+        Args:
+            text: What is slow.
+        """
+        if not self.sim.tolerates_slowness:
+            self.fail(text)
+        self.sim.slowness.setdefault(self.name, f"{self.name}: {text}")
+
     def fail_later(self, text: str) -> None:
         """Fail after the current event. For listeners, whose exception would count as the sender's own.
 

@@ -28,6 +28,8 @@ WAITING_BOUND_US = 60_000_000
 """Maximum time that resources available to a framework may go without being offered to it."""
 SILENCE_BOUND_US = 8_000_000
 """Maximum age of an unanswered offer that another framework waits for: the default `offer_patience_ms` plus slack."""
+ENDLESS_WAIT_US = 1_000_000_000
+"""A wait that outlasts even a reconciliation, which comes every 15 minutes, has the grade *wrong*."""
 NOTICE_US = 2_000_000
 """The leader's time to notice a new wait, as after a revive: the default `allocation_interval_ms` plus slack."""
 STOOD_STILL_US = 1_000_000
@@ -176,7 +178,8 @@ class NobodyIsLeftWaiting(ClusterInvariant):
         self._since_us = waiting
         for framework_id, since_us in waiting.items():
             if now_us - since_us > WAITING_BOUND_US:
-                self.fail(f"{framework_id} has waited for {(now_us - since_us) / 1e6:g} s for what is open to it")
+                fail = self.fail if now_us - since_us > ENDLESS_WAIT_US else self.fail_as_slow
+                fail(f"{framework_id} has waited for {(now_us - since_us) / 1e6:g} s for what is open to it")
 
     def _is_open(self, framework_id: FrameworkId, now_us: int) -> bool:
         master = self.sim.leading()
@@ -214,7 +217,7 @@ class WaitingIsQuiet(ClusterInvariant):
         self._declines[job.framework_id, job.demands] += 1
         count = self._declines[job.framework_id, job.demands]
         if count > MAX_DECLINES_PER_HOST * max(1, len(master.cluster.agents)):
-            self.fail(f"{job.info.name} has declined {count} times while nothing changed: {message.text}")
+            self.fail_as_slow(f"{job.info.name} has declined {count} times while nothing changed: {message.text}")
 
 
 class SilenceStarvesNobody(ClusterInvariant):
@@ -268,7 +271,8 @@ class SilenceStarvesNobody(ClusterInvariant):
                 waits_us = now_us - max(since_us, self._without_us.get(framework_id, now_us))
                 if waits_us > SILENCE_BOUND_US and now_us - wanted_us >= NOTICE_US:
                     held = f"{late.framework_id} has had for {(now_us - since_us) / SECOND_US:g} s"
-                    self.fail(f"{framework_id} waits for {offer_id}, which {held}")
+                    fail = self.fail if waits_us > ENDLESS_WAIT_US else self.fail_as_slow
+                    fail(f"{framework_id} waits for {offer_id}, which {held}")
 
 
 class NobodyWaitsInVain(ClusterInvariant):

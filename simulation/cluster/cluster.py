@@ -108,6 +108,10 @@ class SimCluster:
         """Returns what the judge knows of the run so far. It is empty in a cluster without invariants."""
         self.tolerates_unfit_jobs = False
         """Set it in a test that submits a job which can never start, on purpose."""
+        self.tolerates_slowness = False
+        """Whether a failure of the grade *slow* is only noted in `slowness`, so that the run goes on."""
+        self.slowness: dict[str, str] = {}
+        """The name of a promise or an invariant -> its first failure that was tolerated."""
         self.plays: list[Play] = []
         self.faults = Faults(world, self.frameworks)
         """Adds faults to the run."""
@@ -311,6 +315,12 @@ class SimCluster:
         self.world.until(reached, round(within_s * SECOND_US))
 
     def calm(self) -> None:
+        """End all faults as `end_faults` does, and remove the workloads' services, cron jobs and pools."""
+        self.end_faults()
+        for played in self.plays:
+            played.wind_up()
+
+    def end_faults(self) -> None:
         """End all faults and restart everything that is down, except finished frameworks and permanently failed hosts.
         Forming the Raft group needs every master (docs/operate/production.md), so all restart if one is still forming
         it. A pause with a duration runs to its end."""
@@ -322,8 +332,6 @@ class SimCluster:
             listener()
         for agent in self.agents:
             agent.recover()
-        for played in self.plays:
-            played.wind_up()
 
     def settle(self, within_s: float = 1_200) -> None:
         """End all faults, run until the cluster is idle and the workloads' frameworks have ended, then check the
@@ -482,12 +490,13 @@ class SimCluster:
         return judge(self.read_record())
 
     def check_promises(self) -> None:
-        """Raise BrokenPromise for the first breach."""
+        """Raise BrokenPromise for the first breach that is not tolerated."""
         __tracebackhide__ = True
-        breaches = self.breaches()
-        if breaches:
-            self.world.violation = BrokenPromise(breaches[0])
-            raise self.world.violation
+        for breach in self.breaches():
+            if not (breach.is_slow and self.tolerates_slowness):
+                self.world.violation = BrokenPromise(breach)
+                raise self.world.violation
+            self.slowness.setdefault(breach.promise, str(breach))
 
     def check_jobs_can_start(self) -> None:
         """Raise UnfitJob for a job that the cluster has refused, or that can never start on the hosts so far."""

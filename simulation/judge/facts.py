@@ -132,6 +132,12 @@ class Facts:
         parent = self.job_with_id.get(job.file.parent)
         return not job.file.parent or (parent is not None and self.is_wanted(parent, time_s))
 
+    def has_stopped_waiting(self, job: JobTrace, time_s: float) -> bool:
+        """Whether the job, which waited at `time_s`, has since started a task, or was ended or changed."""
+        if any(process.start_s >= time_s for process in self.of_job[job]):
+            return True
+        return not self.is_wanted(job, self.record.end_s) or time_s <= job.versions[-1].done_s < NEVER
+
     def may_be_held(self, job: JobTrace, from_s: float, to_s: float) -> bool:
         """Whether a restore may hold the batch at some time in between, by Exemption.HELD_BY_RESTORE."""
         restores = (restore for restore in self.record.restores if job.submitted_s <= restore.backup_s)

@@ -41,6 +41,21 @@ class Promise(enum.StrEnum):
     STATUS_TELLS = "status-tells"
 
 
+SLOW_CAUSES: dict[str, str] = {
+    Promise.WORK_STARTS: "A job waited for longer than promised, although there was capacity for the job.",
+    Promise.TURNS_ARE_KEPT: "A batch started later than its place in the queue allows, because other work passed it.",
+    Promise.SHARES_ARE_FAIR: "A user stayed below a fair share for longer than promised.",
+    Promise.SERVICES_STAY_UP: "An instance of a service came back later than promised.",
+    Promise.UPDATES_ARRIVE: "The new version of a service started later than promised.",
+    Promise.SLOW_HOSTS_COME_LAST: "A task ran on a host with a slow disk, although a healthy host was idle.",
+    "waiting-is-quiet": "A waiting job was offered hosts that it cannot use, which costs only messages.",
+    "nobody-is-left-waiting": "A framework waited for more than a minute for an offer of free resources.",
+    "silence-starves-nobody": "A framework waited for resources that another one was offered and left unanswered.",
+}
+"""The promises and invariants whose failures can have the grade *slow*, each with what that means for users. All other
+failures have the grade *wrong*, and so has a wait that never ends."""
+
+
 class Exemption(enum.Enum):
     """A reason for which work may wait, be killed or run again: a page of docs/, and the words there that say so.
 
@@ -174,6 +189,8 @@ class Breach(msgspec.Struct, frozen=True):
     """When it was broken, in seconds since the start of the run."""
     text: str
     """What happened, with the names of the jobs and hosts."""
+    is_slow: bool = False
+    """Whether its grade is *slow*: the work was late, and has been done since. Otherwise the grade is *wrong*."""
 
     def __str__(self) -> str:
         return f"{self.promise}: {self.text} (at {self.time_s:.1f} s)"

@@ -99,7 +99,8 @@ def _check_update(facts: Facts, job: JobTrace, version: Version) -> Iterator[Bre
     old = [copy for copy in old if facts.calm.on(copy.host).holds(from_s, to_s)]
     if len(old) < max(1, file.fewest) or facts.record.has_other_frameworks or to_s - from_s < PATIENCE_S:
         return
-    if any(process.command == file.command and process.start_s <= to_s for process in facts.of_job[job]):
+    starts_s = [process.start_s for process in facts.of_job[job] if process.command == file.command]
+    if any(start_s <= to_s for start_s in starts_s):
         return
 
     request = Request(job, file, host=host_of_mounts(facts, job, file, to_s))
@@ -114,11 +115,11 @@ def _check_update(facts: Facts, job: JobTrace, version: Version) -> Iterator[Bre
         room = Vacancies.during(facts, other.start_s, other.start_s).without([other])
         if room.fits(request) and room.right_before(owner, file) is None:
             text += f", although room for one came free on {other.host} at {other.start_s:.0f} s"
-            yield Breach(Promise.UPDATES_ARRIVE, to_s, text)
+            yield Breach(Promise.UPDATES_ARRIVE, to_s, text, is_slow=bool(starts_s))
             return
 
     if Vacancies.during(facts, from_s, to_s).beside_kept_rooms(job, from_s).fits(request):
-        yield Breach(Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was room for one")
+        yield Breach(Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was room for one", is_slow=bool(starts_s))
 
 
 def _is_plain_update(job: JobTrace, version: Version, to_s: float) -> bool:

@@ -85,8 +85,15 @@ class _ShareLedger:
             passing += (start for start in starts if from_s <= start.start_s < to_s and start.host in hosts)
             if self._share_of(passing) > max_turnovers:
                 text = f"{poor.name} has waited below a fair share while {rich.name} started {len(passing)} tasks"
-                return Breach(Promise.SHARES_ARE_FAIR, to_s, text)
+                return Breach(Promise.SHARES_ARE_FAIR, to_s, text, is_slow=self._has_stopped_waiting(poor, to_s))
         return None
+
+    def _has_stopped_waiting(self, user: _User, time_s: float) -> bool:
+        """Whether the user has started a task since `time_s`, or has no job left that waited then."""
+        if any(owner == user and process.start_s >= time_s for process, owner in self._user_of.items()):
+            return True
+        works = self.users[user]
+        return all(isinstance(work, JobTrace) and self._facts.has_stopped_waiting(work, time_s) for work in works)
 
     def _find_owed_hosts(self, poor: _User, rich: _User, from_s: float, to_s: float) -> set[str]:
         """The hosts where the ends of the rich user's tasks would make room for a task that the poor user is owed."""

@@ -37,7 +37,7 @@ def check_slow_hosts(facts: Facts) -> Iterator[Breach]:
         for process in facts.on_host[slow.host]:
             if _is_known(facts, slow, calm, process.start_s) and (idle := _idle_host_for(facts, process)):
                 text = f"{process.task_id} went to {slow.host}, whose disk is slow, although {idle.name} was idle"
-                yield Breach(Promise.SLOW_HOSTS_COME_LAST, process.start_s, text)
+                yield Breach(Promise.SLOW_HOSTS_COME_LAST, process.start_s, text, is_slow=True)
                 break
 
 

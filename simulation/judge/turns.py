@@ -95,7 +95,7 @@ def _check_start(facts: Facts, job: JobTrace, process: Process) -> Breach | None
     text = f"{facts.instance_of[process]} took room on {process.host} that {job.name}, which is ahead of it, needs"
     if start_s < SOMEDAY:
         text += f" at {start_s:.0f} s"
-    return Breach(Promise.TURNS_ARE_KEPT, time_s, text)
+    return Breach(Promise.TURNS_ARE_KEPT, time_s, text, is_slow=facts.has_stopped_waiting(job, time_s))
 
 
 def _may_have_waited(facts: Facts, job: JobTrace, time_s: float) -> bool:
@@ -161,4 +161,5 @@ def _check_overdue(facts: Facts, job: JobTrace) -> Breach | None:
             passed += Vacancies.during(facts, process.start_s, process.start_s).without([process]).fits(request)
     if passed <= 2 * len(facts.record.jobs):
         return None
-    return Breach(Promise.TURNS_ARE_KEPT, first_s, f"{job.name} is overdue, and was passed over {passed} times")
+    text = f"{job.name} is overdue, and was passed over {passed} times"
+    return Breach(Promise.TURNS_ARE_KEPT, first_s, text, is_slow=facts.has_stopped_waiting(job, first_s))

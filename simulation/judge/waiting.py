@@ -6,6 +6,8 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from .demand import possible_requests, sure_requests
 from .facts import PATIENCE_S, STEP_S, Facts, is_within
 from .files import BatchFile, ServiceFile, TaskSection, seconds
@@ -42,16 +44,20 @@ class _Plan(NamedTuple):
 def check_waiting(facts: Facts) -> Iterator[Breach]:
     """Yield a breach for each job that is owed a start for too long, in a time without trouble."""
     owed_since_s: dict[tuple[JobTrace, str, str, Debt], float] = {}
-    reported: set[tuple[JobTrace, Debt]] = set()
+    breaches: dict[tuple[JobTrace, Debt], Breach] = {}
     for from_s, to_s in facts.steps():
         earlier, owed_since_s = owed_since_s, {}
         for request, debt in _debts(facts, from_s, to_s):
             key = (request.job, request.shape.name, request.host, debt)
             since_s = owed_since_s[key] = earlier.get(key, from_s)
-            if to_s - since_s >= debt.patience_s and (request.job, debt) not in reported:
-                reported.add((request.job, debt))
-                text = f"{request.job.name} has waited since {since_s:.0f} s, although {debt.why}"
-                yield Breach(debt.promise, to_s, text)
+            if to_s - since_s < debt.patience_s:
+                continue
+
+            # The first excess is reported, and the last one decides whether the wait has ended.
+            text = f"{request.job.name} has waited since {since_s:.0f} s, although {debt.why}"
+            first = breaches.get((request.job, debt), Breach(debt.promise, to_s, text))
+            breaches[request.job, debt] = replace(first, is_slow=facts.has_stopped_waiting(request.job, to_s))
+    yield from breaches.values()
 
 
 def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, Debt]]:

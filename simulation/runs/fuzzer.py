@@ -49,6 +49,8 @@ class Seen(msgspec.Struct):
     """Rare branch -> how often it was reached, taken, and in how many runs it was taken."""
     failures: dict[int, str] = {}
     """Seed -> the first line of what it broke."""
+    slowness: dict[str, dict[int, str]] = {}
+    """Promise or invariant -> seed -> its failure of the grade *slow*, in a run that has broken nothing else."""
     lines: Lines = {}
     """The lines that the runs have reached, if those were recorded."""
 
@@ -69,36 +71,42 @@ class Seen(msgspec.Struct):
             mine = self.sites.setdefault(site, [0, 0, 0])
             self.sites[site] = [a + b for a, b in zip(mine, counts, strict=True)]
         self.failures |= other.failures
+        for cause, texts in other.slowness.items():
+            self.slowness.setdefault(cause, {}).update(texts)
         for path, numbers in other.lines.items():
             self.lines.setdefault(path, set()).update(numbers)
 
 
-def play_seed(seed: int, *, queues: bool = False) -> TrialRun:
-    """Run the trial of a seed, or with `queues` its queue scene. Raises InternalError if what was drawn is refused."""
+def play_seed(seed: int, *, queues: bool = False, strict: bool = True) -> TrialRun:
+    """Run the trial of a seed, or with `queues` its queue scene. Without `strict`, the run tolerates failures of the
+    grade *slow*. Raises InternalError if what was drawn is refused."""
     try:
-        if queues:
-            return play(draw_queue_scene(seed))
-        trial, plan = draw_trial(seed)
-        return play(trial, plan)
+        trial, plan = (draw_queue_scene(seed), None) if queues else draw_trial(seed)
+        return play(msgspec.structs.replace(trial, tolerates_slowness=not strict), plan)
     except MesosActorError as error:
-        again = command_for(seed, queues=queues)
+        again = command_for(seed, queues=queues, strict=strict)
         raise InternalError(f"seed {seed} cannot be played: {error}; repeat it with: {again}") from error
 
 
-def command_for(seed: int, *, queues: bool) -> str:
+def command_for(seed: int, *, queues: bool, strict: bool) -> str:
     """Return the command that runs one seed again."""
-    return f"mesos-actor sim --seed {seed} --runs 1" + (" --queues" if queues else "")
+    return f"mesos-actor sim --seed {seed} --runs 1" + (" --queues" if queues else "") + (" --strict" if strict else "")
 
 
 def play_seeds(
-    seeds: Iterable[int], *, queues: bool = False, keep_going: bool = False, with_lines: bool = False
+    seeds: Iterable[int],
+    *,
+    queues: bool = False,
+    strict: bool = True,
+    keep_going: bool = False,
+    with_lines: bool = False,
 ) -> Seen:
     """Run the seeds until one fails. With `keep_going` run all, and count an error of the simulator as a failure."""
     seen = Seen()
     with record_lines(seen.lines) if with_lines else nullcontext():
         for seed in seeds:
             try:
-                run = play_seed(seed, queues=queues)
+                run = play_seed(seed, queues=queues, strict=strict)
             except Exception as error:
                 if not keep_going:
                     raise
@@ -110,6 +118,8 @@ def play_seeds(
                 seen.failures[seed] = run.broken.text.partition("\n")[0]
                 if not keep_going:
                     break
+            else:
+                seen.join(Seen(slowness={str(cause): {seed: text} for cause, text in run.slowness.items()}))
     return seen
 
 
@@ -119,12 +129,14 @@ def search(
     told: Callable[[Seen], None],
     *,
     queues: bool = False,
+    strict: bool = True,
     keep_going: bool = False,
     with_lines: bool = False,
 ) -> Seen:
     """Like `play_seeds`, in `jobs` processes. `told` is the progress callback."""
     seen = Seen()
-    for part in _parts(seeds, jobs, partial(play_seeds, queues=queues, keep_going=keep_going, with_lines=with_lines)):
+    play_chunk = partial(play_seeds, queues=queues, strict=strict, keep_going=keep_going, with_lines=with_lines)
+    for part in _parts(seeds, jobs, play_chunk):
         seen.join(part)
         told(seen)
         if seen.failures and not keep_going:
@@ -174,9 +186,9 @@ class FailingRun(msgspec.Struct):
     """Whether shrinking has shown each of the trial's faults to be needed."""
 
 
-def as_drawn(seed: int, *, queues: bool = False) -> FailingRun:
+def as_drawn(seed: int, *, queues: bool = False, strict: bool = True) -> FailingRun:
     """Rerun a failing seed without shrinking. Raises InternalError if the failure does not recur."""
-    run = play_seed(seed, queues=queues)
+    run = play_seed(seed, queues=queues, strict=strict)
     broken = run.broken
     if broken is None:
         raise InternalError(f"seed {seed} failed before, and does not any more: the simulation is not deterministic")

@@ -17,6 +17,7 @@ from ..build import cluster
 from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
 from ..cluster.workload import AnyStep
+from ..judge.promises import SLOW_CAUSES
 from ..world.faults import (
     AnyFault,
     Crash,
@@ -38,6 +39,8 @@ HEALTH_CHECK_SETTINGS = {"health_check_interval_ms": 10_000, "health_check_timeo
 CALM_BOUND_S = 1_500.0
 """Virtual time after the last fault in which all work must complete: 15 minutes until a framework reconciles all tasks,
 10 minutes for an agent to return, and the work itself."""
+OVERTIME_S = 1_200.0
+"""For how long late work may go on without faults before it counts as never done. One reconciliation fits in."""
 
 FORGETFUL_MASTER = {"max_completed_frameworks": 2, "max_completed_tasks_per_framework": 20}
 FORGETFUL_AGENT = {"gc_interval_ms": 5_000, "max_completed_tasks": 5}
@@ -177,6 +180,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """What goes wrong meanwhile."""
     cancels_jobs: bool = False
     """Whether the operator cancels the jobs that are left after the fault phase. Otherwise all batches must end."""
+    tolerates_slowness: bool = False
+    """Whether the run goes on after a failure of the grade *slow*, and fails only for one of the grade *wrong*."""
 
 
 class Broken(msgspec.Struct, frozen=True):
@@ -199,6 +204,7 @@ class TrialRun:
         """None if the run failed before the agents were created."""
         try:
             self.sim = trial.shape.build(self.plan, trial.seed)
+            self.sim.tolerates_slowness = trial.tolerates_slowness
             self.played = self.sim.play(trial.work)
         except AssertionError as error:  # in the first moments, before there are agents
             self.error = error
@@ -228,7 +234,10 @@ class TrialRun:
 
     def _play(self, sim: SimCluster) -> None:
         sim.run(max(0.0, self.trial.bad_us / SECOND_US - sim.now_s))
-        sim.check_promises()
+        if self.trial.tolerates_slowness:
+            _check_after_overtime(sim)
+        else:
+            sim.check_promises()
         if self.trial.cancels_jobs:
             self.played.cancel_jobs()
         try:
@@ -252,6 +261,11 @@ class TrialRun:
         """The violated property, if any."""
         return None if self.error is None else broken_by(self.error)
 
+    @property
+    def slowness(self) -> dict[str, str]:
+        """The tolerated failures of the grade *slow*, by the name of their promise or invariant."""
+        return {} if self.sim is None else self.sim.slowness
+
     def recorded(self) -> Trial:
         """Return the trial with the faults that occurred, including randomly drawn ones."""
         return replace(self.trial, faults=met(self.plan))
@@ -259,6 +273,22 @@ class TrialRun:
 
 class WrongOutcome(AssertionError):
     """All work ended, but with the wrong result."""
+
+
+def _check_after_overtime(sim: SimCluster) -> None:
+    """Check the promises. If work is late, let it go on first: once the jobs are cancelled, nobody can tell a late
+    start from one that never comes."""
+    breaches = sim.breaches()
+    if not (breaches or sim.slowness):
+        return
+
+    if all(breach.promise in SLOW_CAUSES for breach in breaches):
+        # The judge looks at a longer run in longer steps, and could then overlook these.
+        for breach in breaches:
+            sim.slowness.setdefault(breach.promise, str(breach))
+        sim.end_faults()
+        sim.run(OVERTIME_S)
+    sim.check_promises()
 
 
 def _outage_us(fault: AnyFault, calm_us: int) -> int:

@@ -23,7 +23,10 @@ def test_a_regression_replay_passes(path: Path) -> None:
     replay = read_replay(path)
     assert replay.trial is not None
 
-    assert play(replay.trial).broken is None
+    run = play(replay.trial)
+
+    assert run.broken is None
+    assert run.slowness == {}
 
 
 @pytest.mark.slow

@@ -71,7 +71,7 @@ def test_a_run_that_breaks_something_ends_with_its_story_and_a_file(
 def test_a_search_can_list_all_failures_and_the_lines_that_it_missed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def play_seed(seed: int, *, queues: bool) -> TrialRun:
+    def play_seed(seed: int, *, queues: bool, strict: bool) -> TrialRun:
         run = play(Trial(shape=ClusterShape(masters=1, agents=1), bad_us=1))
         run.error = AssertionError("it is odd") if seed % 2 else None
         return run

@@ -14,7 +14,7 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol import instructions
 from mesos_actor.simulation.judge.checkpoints import may_await_checkpoint, may_have_lost_checkpoint
 from mesos_actor.simulation.judge.facts import Facts
-from mesos_actor.simulation.judge.promises import Exemption, Promise
+from mesos_actor.simulation.judge.promises import SLOW_CAUSES, Exemption, Promise
 from mesos_actor.simulation.judge.record import (
     NEVER,
     EndedBy,
@@ -419,10 +419,11 @@ def test_an_exemption_is_granted_by_the_users_documents(exemption: Exemption) ->
     assert exemption.page.removeprefix("reference/") in PAGE.read_text()
 
 
-def test_the_page_lists_every_promise() -> None:
-    listed = re.findall(r"^\| `([a-z-]+)` \|", PAGE.read_text(), re.MULTILINE)
+def test_the_page_lists_every_promise_with_its_grade() -> None:
+    listed = re.findall(r"^\| `([a-z-]+)` \| (\w+) \|", PAGE.read_text(), re.MULTILINE)
 
-    assert listed == list(Promise)
+    assert listed == [(promise, "slow" if promise in SLOW_CAUSES else "wrong") for promise in Promise]
+    assert [cause for cause in SLOW_CAUSES if f"`{cause}`" not in PAGE.read_text()] == []
 
 
 @pytest.mark.slow

@@ -58,6 +58,8 @@ _OWNER = "owner"
 _SAMPLE = "sample-"
 VOLUME_REFUSE_S = 300
 """For an offer that lacks a copy's volume. A refusal does not cover a larger offer, which has the volume."""
+MAX_REFUSE_S = 20
+"""For any other offer that the leader has made in vain, as when it cannot know where a volume may be."""
 TOGETHER_US = 10_000
 """Copies that end within this interval are handled together."""
 
@@ -97,6 +99,10 @@ class Service(BuiltInFramework):
         #: The last declared demand, as (version number, missing copies). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
         self._declared_demands: list[Demand] = []
+        #: When the first offer was declined since the last change of the demand or of a task; 0 if none was.
+        self._declining_since_us = 0
+        #: Whether an offer was declined for longer than usual since offers were last revived.
+        self._has_long_refusals = False
         #: None: declare them again, because the master keeps the room of an ended task until it hears of them.
         self._declared_rooms: list[KeptRoom] | None = []
         self._declared_identities: Identities | None = None
@@ -270,9 +276,18 @@ class Service(BuiltInFramework):
             elif not unbound and self.volumes.are_in_use(at_home[position]):
                 self.decline(offer, VOLUME_REFUSE_S, why=self._volume_refusal())
             else:
+                if position not in plan.deferred:
+                    refuse_s = self._next_refusal_s(now_us)
                 self.decline(offer, refuse_s, why=plan.refusals[position] or self._volume_refusal())
         self.state.sites.save(self.persist, self._occupied)
         self._proceed()
+
+    def _next_refusal_s(self, now_us: int) -> float:
+        """Return for how long to decline an offer. While nothing changes, a host is offered after 5, 15, 35, 55 s."""
+        self._declining_since_us = self._declining_since_us or now_us
+        refuse_s = min(2 * (now_us - self._declining_since_us) / 1_000_000, MAX_REFUSE_S)
+        self._has_long_refusals |= refuse_s > DEFAULT_REFUSE_S
+        return max(refuse_s, DEFAULT_REFUSE_S)
 
     def _place_probe_task(self, offers: Sequence[Offer]) -> Sequence[Offer]:
         """Launch the probe task if it is missing. Returns the other offers."""
@@ -350,6 +365,10 @@ class Service(BuiltInFramework):
         return [*self.state.launched(), *away, *((TaskId(""), home) for home in self.volumes.homes.values())]
 
     def on_update(self, status: Status) -> None:
+        self._declining_since_us = 0
+        if self._has_long_refusals:
+            self.declared = None  # a host that was declined may suit now
+
         if not self.probe_task.has_launched(status.task_id):
             self._update_copy(status)
         elif status.task_id in self.probe_task.launched():
@@ -685,6 +704,9 @@ class Service(BuiltInFramework):
             self.request_demand(demands, rooms, identities)
         if is_new and demands:
             self.revive()
+        if is_new:
+            self._declining_since_us = 0
+            self._has_long_refusals = False
 
         self._declared_demands = demands
         self._declared_rooms = rooms

@@ -266,10 +266,20 @@ class ServiceState(DesiredService):
         if stop_first and not self._may_replace(copy):
             return
 
+        if stop_first and not copy.task_id and self._has_firm_slots_occupied():
+            copy.room = None  # the update has not stopped this extra instance, so it is owed nothing
         copy.successor = Successor(since_us=now_us, is_alone=stop_first)
         self._persist(copy)
         if stop_first:
             self._kill_task(copy)
+
+    def _has_firm_slots_occupied(self) -> bool:
+        """Whether an autoscaled service has its minimum, in tasks and in slots that an update has emptied."""
+        if self.spec.scale is None:
+            return False
+        empty = [copy for copy in self.watched() if not copy.task_id]
+        emptied = sum(bool(copy.successor and copy.room and not copy.room.is_given_up) for copy in empty)
+        return len(self.members) - len(empty) + emptied >= self.firm_slots
 
     def _begin_edit(self, copy: Copy) -> None:
         self.editing.append(copy)

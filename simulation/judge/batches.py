@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from .demand import has_ended_as_asked, may_have_failed, succeeded
-from .facts import FRESH_S, IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, REQUEUE_STATUS, Facts, Instance
+from .facts import FRESH_S, IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, RECONNECT_S, REQUEUE_STATUS, Facts, Instance
 from .files import BatchFile, TaskSection, split_condition
 from .needs import may_lack_needs
 from .outages import RECOVERY_S
@@ -126,10 +126,11 @@ def _is_forgotten_and_released(facts: Facts, earlier: Process, later: Process) -
 
 
 def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
-    """Whether the host of a success was there to tell of it when the next attempt was decided on."""
+    """Whether the host of a success was there to tell of it when the next attempt was decided on. "A host has
+    returned when its agent has reached the leader again" (docs/operate/recovery.md)."""
     troubles = facts.troubles(earlier.host, earlier.start_s, later.start_s)
     is_only_away = all(trouble.kind is TroubleKind.AWAY and not trouble.is_power_cut for trouble in troubles)
-    is_back = all(trouble.end_s + facts.record.return_delay_s < later.start_s for trouble in troubles)
+    is_back = all(trouble.end_s + RECONNECT_S < later.start_s for trouble in troubles)
     away_s = sum(trouble.end_s - trouble.start_s for trouble in troubles)
     if facts.hosts[earlier.host].is_ephemeral and away_s >= REMOVAL_S:
         return False

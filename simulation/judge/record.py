@@ -446,9 +446,6 @@ class Record(msgspec.Struct, kw_only=True):
     """The users who have had the right to end their colleagues' work."""
     short_outage_s: float = 15
     """No shorter outage lets the cluster give up a host."""
-    return_delay_s: float = 0
-    """For how long after its outage a host's work may still start elsewhere. Real hosts need time to connect again, and
-    a replacement that was chosen meanwhile needs time to start (docs/operate/recovery.md, "Network outages")."""
     outage_window_s: float = 300
     """How long the leader gives up no host when most have fallen silent at once."""
     reregister_window_s: float = 600

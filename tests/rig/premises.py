@@ -20,7 +20,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from mesos_actor.simulation.judge.facts import RECONNECT_S
 from mesos_actor.simulation.judge.files import read_file
 from mesos_actor.simulation.judge.record import (
     NEVER,
@@ -177,7 +176,6 @@ class Premises:
         # Spark, sbatch and Python calls have no job file. They may make preemptible work yield, and nothing else.
         self.record = Record(end_s=NEVER, epoch_s=time.time(), other_roles={"without a job file"})
         self.record.short_outage_s = MISSED_PINGS * layout.ping_interval_ms / 1_000
-        self.record.return_delay_s = RECONNECT_S
         self.marks: list[Mark] = []
         self.machines: dict[str, Machine] = {}
         """The hosts with agents, as the judge sees them."""

@@ -84,14 +84,9 @@ def test_a_power_cut_explains_a_silent_witness() -> None:
     assert broken_promises([FIRST, "9 c1 alive", *SECOND], record) == []
 
 
-@pytest.mark.parametrize(
-    ("return_delay_s", "back_s", "is_broken"), [(0, 29.9, True), (0, 30.1, False), (10, 19.9, True), (10, 20.1, False)]
-)
-def test_a_success_is_not_repeated_once_its_host_has_returned(
-    return_delay_s: float, back_s: float, is_broken: bool
-) -> None:
+@pytest.mark.parametrize(("back_s", "is_broken"), [(19.9, True), (20.1, False)])
+def test_a_success_is_not_repeated_once_its_agent_has_had_time_to_dial(back_s: float, is_broken: bool) -> None:
     record = one_batch()
-    record.return_delay_s = return_delay_s
     record.troubles.append(Trouble(TroubleKind.AWAY, "a1", 2, back_s))
     record.outage_window_s = 0
 

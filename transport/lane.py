@@ -35,6 +35,8 @@ MAX_QUEUED_FRAMES = 64
 """Limit on the frames queued in each direction of a link. Further frames are not sent."""
 MAX_SHARED_FRAMES = 2_048
 """The same for a link that carries the calls to many actors, whose windows limit the bytes."""
+MAX_READER_FRAMES = 256
+"""The same for a link between workers, which holds a window of many small pieces."""
 FRAMES_A_TURN = 16
 """Frames received from one socket before the loop does other work."""
 HANDSHAKE_LIMIT_MS = 5_000
@@ -168,7 +170,7 @@ class LaneListener:
     def __init__(
         self, host: str, ports: Sequence[int], client_key: str, max_frame_bytes: int, on_frame: Callable[[bytes], None]
     ) -> None:
-        self._client_key = z85.decode(client_key)
+        self._users = {z85.decode(client_key): b"client"} if client_key else {}
         self._max_frame_bytes = max_frame_bytes
         self._on_frame = on_frame
         self._peer = b""
@@ -218,8 +220,37 @@ class LaneListener:
 
     def _authenticate(self, parts: list[zmq.Frame]) -> None:
         version, request_id, _domain, _address, _identity, *credentials = (part.bytes for part in parts)
-        status = b"200" if credentials == [b"CURVE", self._client_key] else b"400"
-        self._handler.send(version, request_id, status, b"", b"", b"")
+        mechanism, key = credentials[0], b"".join(credentials[1:])
+        user = self._users.get(key) if mechanism == b"CURVE" else None
+        self._handler.send(version, request_id, b"400" if user is None else b"200", b"", user or b"", b"")
+
+
+class ReadableLaneListener(LaneListener):
+    """A listener that also admits readers, who have `reader_secret` (Z85). Their frames go to `on_read`, which returns
+    the answer or None. A reader never takes the client's place."""
+
+    _max_queued_frames = MAX_READER_FRAMES
+
+    def __init__(
+        self,
+        host: str,
+        ports: Sequence[int],
+        client_key: str,
+        max_frame_bytes: int,
+        on_frame: Callable[[bytes], None],
+        on_read: Callable[[bytes], bytes | None],
+    ) -> None:
+        super().__init__(host, ports, client_key, max_frame_bytes, on_frame)
+        public, secret = zmq.curve_keypair()
+        self.reader_secret = secret.decode()
+        self._users[z85.decode(public)] = b"reader"
+        self._on_read = on_read
+
+    def _receive(self, parts: list[zmq.Frame]) -> None:
+        if parts[-1].get("User-Id") == "client":
+            super()._receive(parts)
+        elif answer := self._on_read(parts[-1].bytes):
+            self._router.send(parts[0].bytes, *_split(answer))
 
 
 class SharedLaneListener(LaneListener):

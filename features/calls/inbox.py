@@ -8,20 +8,22 @@
 5. Parts that no call needs give way to a value that would not fit otherwise. They can be fetched again.
 6. Other workers take room during a fetch. So the room is measured again as parts are claimed, and a value that no
    longer fits leaves at once, for the sake of the others.
+7. A kept part is **pinned**: the program has no copy, so only the program's word releases the part.
 
 Questions and answers may be lost, repeated or reordered.
 """
 
 from __future__ import annotations
 
+import contextlib
 import math
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from itertools import islice
 from typing import Any, Protocol
 
 import msgspec
 
-from ...protocol.flow import PATIENCE_S, Download, Flow
+from ...protocol.flow import PATIENCE_S, PIECE_BYTES, Download, Flow
 from .values import (
     DIRECT_BYTES,
     MAX_PARTS,
@@ -51,6 +53,10 @@ SPARE_S = 30.0
 MAX_SPARE_BYTES = 128 << 20
 MAX_SPARE_PARTS = 4_096
 """Spare parts beyond these limits go before the next fetch. So a value of any size stays from one call to the next."""
+MAX_POLLED_PINS = 1_000
+"""One poll names so many pinned parts, and the next poll the following ones."""
+MISSING = "the sender no longer has the call's large values"
+SILENT = "the sender of the call's large values does not answer"
 
 
 class Store(Protocol):
@@ -64,8 +70,9 @@ class Store(Protocol):
         """Begin a part, which `write` fills and `finish` holds. Returns False if another worker is fetching it."""
         ...
 
-    def write(self, part: Part, offset_bytes: int, data: bytes) -> None: ...
+    def write(self, part: Part, offset_bytes: int, data: bytes | memoryview) -> None: ...
     def finish(self, part: Part) -> None: ...
+    def read(self, part: Part, offset_bytes: int, length_bytes: int) -> bytes: ...
 
     def release(self, part: Part) -> None:
         """Give up a held or claimed part. The part leaves the host with its last holder."""
@@ -102,10 +109,12 @@ class _Transfer(msgspec.Struct, eq=False):
 
 
 class Source:
-    """A sender, as one inbox knows it. `ask` sends it a question."""
+    """A sender, as one inbox knows it. `ask` sends it a question. Its transfers fail after `patience_s` of silence."""
 
-    def __init__(self, ask: Callable[[Question], None]) -> None:
+    def __init__(self, ask: Callable[[Question], None], patience_s: float = math.inf) -> None:
         self.ask = ask
+        self.patience_s = patience_s
+        self.silent_since_s = 0.0
         self.flow = Flow()
         self.can_write = True
         self.transfers: dict[bytes, _Transfer] = {}
@@ -150,6 +159,8 @@ class Inbox:
         #: The needs whose `on_ready` was not called yet.
         self._waiting: dict[Hashable, _Need] = {}
         self._held: dict[Part, _Held] = {}
+        self._pinned: dict[bytes, Part] = {}
+        self._pin_owner: Source | None = None
         self._poll_s = math.inf
         self._transfers_begun = 0
 
@@ -169,6 +180,26 @@ class Inbox:
                 self._make_room(need)
         except OSError as error:
             need.error = self._describe_failure(need, error)
+
+    def pin(self, parts: Iterable[Part], owner: Source, now_s: float) -> None:
+        """Hold parts that are on this host until `owner` releases them. Raises OSError if a part is not there."""
+        self._pin_owner = owner
+        self._poll_s = min(self._poll_s, now_s + POLL_S)
+        self.due_s = min(self.due_s, self._poll_s)
+        for part in parts:
+            if not self._hold(part, now_s):
+                raise OSError(f"a kept value has vanished from {self.store.describe()}")
+            self._held.pop(part, None)
+            self._pinned[part.digest] = part
+
+    def answer(self, read: Read) -> Data | Missing:
+        """Answer another worker's request for a piece of a pinned part."""
+        part = self._pinned.get(read.digest)
+        if part is not None and read.begin_bytes < read.end_bytes:
+            with contextlib.suppress(OSError):  # somebody has deleted the file
+                data = self.store.read(part, read.begin_bytes, min(read.end_bytes - read.begin_bytes, PIECE_BYTES))
+                return Data(read.digest, read.transfer, read.begin_bytes, data)
+        return Missing(read.digest, read.transfer)
 
     def is_waiting(self, key: Hashable) -> bool:
         """Whether a call's `on_ready` is still to come."""
@@ -198,8 +229,12 @@ class Inbox:
     def on_answer(self, source: Source, answer: Answer, now_s: float) -> None:
         """Handle an answer of `source`."""
         source.unanswered_polls = 0
+        source.silent_since_s = now_s
         self.due_s = now_s
         if isinstance(answer, Released):
+            for digest in answer.digests if source is self._pin_owner else ():
+                if part := self._pinned.pop(digest, None):
+                    self._held[part] = _Held(now_s, source)
             digests = set(answer.digests)
             owned = [part for part, held in self._unneeded().items() if held.owner is source]
             self._evict([part for part in owned if part.digest in digests])
@@ -215,10 +250,13 @@ class Inbox:
         """Send the questions that are due, report the calls that are ready, and set `due_s`."""
         if now_s >= self._poll_s:
             self._review_unneeded(now_s)
-            self._poll_s = now_s + POLL_S if self._held or self._needs else math.inf
+            self._poll_pinned()
+            self._poll_s = now_s + POLL_S if self._held or self._needs or self._pinned else math.inf
         self.due_s = self._poll_s
 
         for key, need in list(self._waiting.items()):
+            if self._waiting.get(key) is not need:  # an earlier `on_ready` has released it
+                continue
             try:
                 if not need.error:
                     self._fetch(need, now_s)
@@ -235,12 +273,20 @@ class Inbox:
     # -- transfers ----------------------------------------------------------------------------------------------------
 
     def _hold(self, part: Part, now_s: float) -> bool:
+        if part.digest in self._pinned:
+            return True
         if part not in self._held and self.store.hold(part):
             self._held[part] = _Held(now_s)
         return part in self._held
 
     def _fetch(self, need: _Need, now_s: float) -> None:
         source = need.source
+        if not source.transfers:
+            source.silent_since_s = now_s
+        elif now_s - source.silent_since_s >= source.patience_s:
+            need.error = SILENT
+            return
+
         for transfer in source.transfers.values():
             self._ask(source, transfer, now_s)
 
@@ -286,7 +332,7 @@ class Inbox:
         download = transfer.download
         if isinstance(answer, Missing):
             for need in self._waiting_for(source, part):
-                need.error = "the sender no longer has the call's large values"
+                need.error = MISSING
         elif isinstance(answer, Written):
             if not answer.end_bytes:
                 source.can_write = False
@@ -350,10 +396,7 @@ class Inbox:
         self._evict(list(self._unneeded()))
         room_bytes = self.store.room_bytes(parts)
         if need.size_bytes > room_bytes:
-            need.error = (
-                f"the call's large values need {_mib(need.size_bytes)}, and {self.store.describe()} has room for "
-                f"{_mib(room_bytes)}; send less at once, drop handles that you no longer need, or free space there"
-            )
+            need.error = no_space_text(need.size_bytes, room_bytes, self.store)
 
     def _describe_failure(self, need: _Need, error: OSError) -> str:
         size = _mib(need.size_bytes)
@@ -375,6 +418,21 @@ class Inbox:
                 continue
             for first in range(0, len(parts), MAX_PARTS):
                 owner.ask(Poll(tuple(part.digest for part in parts[first : first + MAX_PARTS])))
+
+    def _poll_pinned(self) -> None:
+        digests = tuple(islice(self._pinned, MAX_POLLED_PINS))
+        for digest in digests:
+            self._pinned[digest] = self._pinned.pop(digest)
+        if digests and self._pin_owner is not None:
+            self._pin_owner.ask(Poll(digests))
+
+
+def no_space_text(size_bytes: int, space_bytes: int, store: Store) -> str:
+    """Return the error for values that do not fit into `store`."""
+    return (
+        f"the call's large values need {_mib(size_bytes)}, and {store.describe()} has room for {_mib(space_bytes)}; "
+        "send less at once, drop handles that you no longer need, or free space there"
+    )
 
 
 def _mib(size_bytes: int) -> str:

@@ -3,10 +3,13 @@
 A large call is cut into **parts**, which are named by their content. So calls share equal parts, and a changed value is
 never taken for its former self. The call itself carries only the names. A worker's `Inbox` asks the sender's `Outbox`
 for the parts that the worker's host lacks, and keeps them in that host's `Store`.
+
+A **kept** part is one of a result that `keep` has left on a worker. The program has only its name; see shell/kept.py.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import Annotated, NoReturn, Protocol, Self
@@ -29,6 +32,8 @@ MAX_PARTS = 20_000
 DIRECT_BYTES = 32 << 20
 """The most that a sender writes into a worker's file for one request."""
 DIGEST_BYTES = 16
+SEED_BYTES = 10
+"""The names of one call's kept parts begin with the same random bytes."""
 
 Digest = Annotated[bytes, Meta(min_length=DIGEST_BYTES, max_length=DIGEST_BYTES)]
 Digests = Annotated[tuple[Digest, ...], Meta(max_length=MAX_PARTS)]
@@ -59,6 +64,28 @@ class Manifest(Struct, frozen=True, array_like=True):
     def parts(self) -> tuple[Part, ...]:
         """All that a worker needs to decode the value."""
         return self.stream + self.buffers + self.of_handles
+
+
+class Keeping(Struct, frozen=True, array_like=True):
+    """Tells a worker to keep a call's result."""
+
+    seed: Annotated[bytes, Meta(min_length=SEED_BYTES, max_length=SEED_BYTES)]
+    is_checked: bool
+    """Whether the call may run again, and so must give other names to other bytes."""
+
+    def name(self, position: int, data: bytes | memoryview) -> Part:
+        """Return the name of the part at this position of the result."""
+        checksum = zlib.crc32(data) if self.is_checked else 0
+        return Part(self.seed + position.to_bytes(2) + checksum.to_bytes(4), len(data))
+
+
+class Holder(Struct, frozen=True, array_like=True):
+    """A worker from which another worker is to read kept parts. `secret` is a key that can do nothing else there."""
+
+    endpoint: str
+    key: str
+    secret: str
+    parts: Parts
 
 
 def size_of(parts: Iterable[Part]) -> int:
@@ -145,6 +172,11 @@ class Block(Struct, eq=False, weakref=True):
     part: Part
     data: bytes | memoryview
 
+    @property
+    def is_kept(self) -> bool:
+        """Whether only workers have the bytes."""
+        return not self.data
+
     def __repr__(self) -> str:
         return f"Block({self.part})"
 
@@ -157,9 +189,14 @@ class Parcel(Struct, frozen=True):
     needs_credential: bool = False
     """Whether the value holds something that uses the cluster, such as a reference to an actor."""
 
+    @property
+    def has_kept_parts(self) -> bool:
+        """Whether the value holds a handle of `keep`, which only the calls of its own executor can read."""
+        return any(block.is_kept for block in self.blocks)
+
 
 class Handle:
-    """What `put` returns. A call or an actor that is given the handle receives the value."""
+    """What `put` and `keep` give. A call or an actor that is given the handle receives the value."""
 
     def __init__(self, parcel: Parcel) -> None:
         self.parcel = parcel
@@ -170,7 +207,7 @@ class Handle:
         return f"<handle of {len(manifest.inline) + size_of(manifest.parts)} bytes>"
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError("a handle of `put` can only be passed to a call or an actor, by the program that has made it")
+        raise TypeError("a handle can only be passed to a call or an actor, by the program that has made it")
 
     def __copy__(self) -> Self:
         return self
@@ -179,12 +216,16 @@ class Handle:
         return self
 
 
-class Outbox(Protocol):
-    """The blocks of one process."""
+class BlockMaker(Protocol):
+    """Where the parts of a value go while the value is encoded."""
 
     def intern(self, data: bytes | memoryview) -> Block:
         """Return the one block with these bytes."""
         ...
+
+
+class Outbox(BlockMaker, Protocol):
+    """The blocks of one process."""
 
     def answer(self, question: Question) -> Answer: ...
 
@@ -192,7 +233,7 @@ class Outbox(Protocol):
 class Packer:
     """Collects the buffers and handles of one value while the value is encoded. Its methods raise InvalidInput."""
 
-    def __init__(self, outbox: Outbox) -> None:
+    def __init__(self, outbox: BlockMaker) -> None:
         self.handles: list[Handle] = []
         self.buffers: list[Block] = []
         self._outbox = outbox

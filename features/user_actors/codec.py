@@ -125,6 +125,8 @@ def _packed_extension(packer: Packer, value: Any) -> Any:
     if isinstance(value, Handle):
         if value.parcel.needs_credential:  # its calls would bypass the turn's commit
             raise TypeError("the value of this handle holds a Ref; pass the Ref as an argument of its own")
+        if value.parcel.has_kept_parts:
+            raise TypeError("a handle of `keep` works only in calls of its executor; fetch the value with such a call")
         packer.handles.append(value)
         return Ext(_HANDLE, value.encoded_manifest)
     if _is_large_array(value, MIN_BUFFER_BYTES):

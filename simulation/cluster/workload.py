@@ -485,12 +485,14 @@ class MakeCalls(Step, frozen=True):
         retries: As for `ClusterExecutor`.
         is_near: Whether the program reaches its workers as if they were on its own host.
         has_mishaps: Whether workers crash, and their direct links lose, repeat and reorder frames.
+        keeps_values: Whether most calls leave their values on the workers, and read the values of earlier calls.
     """
 
     bursts: int = 10
     retries: int = 0
     is_near: bool = False
     has_mishaps: bool = False
+    keeps_values: bool = False
 
 
 class UseMesosApi(Step, frozen=True):

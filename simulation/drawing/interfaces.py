@@ -90,7 +90,11 @@ def _use_cron(rng: random.Random) -> Iterator[AnyStep]:
 
 def _use_calls(rng: random.Random) -> Iterator[AnyStep]:
     retries = rng.choice((0, 0, 1, 2))
-    yield workload.MakeCalls(0, rng.randint(12, 25), retries, rng.random() < 0.5, has_mishaps=rng.random() < 0.7)
+    bursts = rng.randint(12, 25)
+    keeps_values = bursts % 2 == 0
+    yield workload.MakeCalls(0, bursts, retries, rng.random() < 0.5, rng.random() < 0.7, keeps_values)
+    if keeps_values:
+        yield workload.DrainAgent(draw_us(rng, 3, 20), rng.randrange(2), 20 * SECOND_US)
 
 
 def _use_mesos_api(rng: random.Random) -> Iterator[AnyStep]:

@@ -1,6 +1,6 @@
 """Offers pickle the buffers of those arrays that do not offer them by themselves. Imports none of their libraries.
 
-Contiguous NumPy arrays of numbers need no help, and neither does Arrow. pandas consists of those two.
+Contiguous NumPy arrays of numbers need no help, and neither do whole Arrow arrays. pandas consists of those two.
 """
 
 from __future__ import annotations
@@ -88,6 +88,19 @@ def _make_typed_storage(of_bytes: Any, dtype: Any) -> Any:
     return import_module("torch").TypedStorage(wrap_storage=untyped, dtype=dtype, _internal=True)
 
 
+def _reduce_arrow(value: Any) -> Reduced:
+    """Arrow would pickle a slice with all of the buffers that it was cut from. Tables consist of such arrays."""
+    arrow = sys.modules["pyarrow"]
+    if not isinstance(value, arrow.Array):
+        return None
+    try:
+        if value.get_total_buffer_size() - value.nbytes < MIN_BUFFER_BYTES:
+            return None
+        return tuple(arrow.concat_arrays([value]).__reduce__())
+    except (arrow.ArrowException, TypeError):  # a type that Arrow cannot measure or join travels whole
+        return None
+
+
 _REDUCERS: dict[str, Callable[[Any], Reduced]] = {
     "ndarray": _reduce_ndarray,
     "Tensor": _reduce_tensor,
@@ -99,5 +112,6 @@ _REDUCERS: dict[str, Callable[[Any], Reduced]] = {
 
 def reduce_array(value: Any) -> Reduced:
     """Return how an array or a tensor travels, whether in an argument, a result or an exception."""
-    reduce = _REDUCERS.get(type(value).__name__)
+    kind = type(value)
+    reduce = _reduce_arrow if kind.__module__ == "pyarrow.lib" else _REDUCERS.get(kind.__name__)
     return reduce(value) if reduce else None

@@ -42,6 +42,8 @@ from ...jobs.specs.entrances import CALLS
 from ...jobs.specs.options import JobOptions, as_parsed
 from ..environment import surroundings_of
 from ..lane import MAX_FRAME_BYTES
+from ..values import SEED_BYTES, Keeping
+from .content import CallContent
 from .environments import describe_environment, working_directory
 from .framework import CallableFramework
 from .futures import TERMINATION_GRACE_S, CallFuture, Calls
@@ -174,6 +176,8 @@ class ClusterExecutor(Executor):
             max_tasks_per_child=max_tasks_per_child,
             lane_key=dialer.key if dialer else "",
             lane_ports=(ports.start, ports.stop, ports.step),
+            relay_pass=relay_pass(keys),
+            pads_results=not task.disk,  # a mapped result keeps its space, which the next call might need
         )
         worker = ExecutorInfo(
             ExecutorId("calls"),
@@ -182,6 +186,7 @@ class ClusterExecutor(Executor):
             data=msgspec.msgpack.encode(settings),
         )
         self._functions = FunctionCache()
+        self._may_recompute = task.retries > 0
         self._calls = calls = Calls(max_pending, log)
         share = msgspec.structs.replace(task, gpus=0).resources("task")
         framework = CallableFramework(
@@ -213,7 +218,8 @@ class ClusterExecutor(Executor):
 
         Args:
             fn: A function that cloudpickle can pickle.
-            args: Its positional arguments.
+            args: Its positional arguments. The call waits for any future among or inside them, and gets its result in
+                the future's place. If such a future fails, the call fails with the same error.
             kwargs: Its keyword arguments.
 
         Returns:
@@ -225,6 +231,36 @@ class ClusterExecutor(Executor):
             BrokenExecutor: The scheduler or an initializer has failed.
         """
         return self._submit(partial(self._functions.call, fn), args, kwargs)
+
+    def keep(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> CallFuture[Any]:
+        """Like `submit`, but the result stays on the cluster, for later calls of this executor.
+
+        The value is freed when its last handle and its future are dropped, or with the executor. If the value is lost
+        with its host, it is computed again, up to `retries` times; otherwise the calls that need it raise WorkerLost.
+
+        Example:
+            table = executor.keep(load, "day-1.parquet")
+            total = executor.submit(count_users, table).result()
+
+        Args:
+            fn: A function that cloudpickle can pickle. With `retries`, it must return the same value each time.
+            args: Its positional arguments, which may hold handles and futures.
+            kwargs: Its keyword arguments.
+
+        Returns:
+            A future of the value's handle. If `fn` is a generator, a future of a list with a handle for each item.
+                The errors are those of `submit`, and OSError if the value does not fit on the host's disk.
+
+        Raises:
+            RuntimeError: The executor was shut down.
+            BrokenExecutor: The scheduler or an initializer has failed.
+        """
+
+        def pickle_call(args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallContent:
+            keeping = Keeping(os.urandom(SEED_BYTES), is_checked=self._may_recompute)
+            return self._functions.call(fn, args, kwargs).with_keeping(keeping)
+
+        return self._submit(pickle_call, args, kwargs)
 
     def put(self, value: Any) -> Any:
         """Take a snapshot of `value`, and return a handle to pass to calls and actors in the value's place.

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import json
 from collections import OrderedDict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from itertools import chain
 from typing import Any, NamedTuple
 
 import msgspec
@@ -35,9 +36,10 @@ from ....protocol.validation.hosts import MAX_CUT_OFFS
 from ...jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion
 from ..environment import BUILDING, image_hint
 from ..lane import MAX_WINDOW_CALLS, Reply
-from ..values import Parcel, Question
+from ..values import Parcel, Poll, Question
 from . import wire
 from .content import CallContent
+from .kept import Dropped, KeptValues
 from .lane_tasks import LaneTasks
 from .module_store import ModulesSent, StoredModules
 from .outbox import OUTBOX
@@ -195,6 +197,8 @@ UNREACHABLE_TIMER = "unreachable/"
 UNREACHABLE_RECHECK_S = 120.0
 """Calls wait for an unreachable agent for `Status.patience_ms`, and again this long while its loss is in doubt. The
 master itself never ends the tasks of a dead host."""
+COPY_SHARE = Resources.of(mem=1)
+"""A copy of kept values starts no process, and so does not wait for a cpu."""
 TICK = "tick"
 TERMINATED = "the call was terminated"
 _QUESTIONS = msgspec.msgpack.Decoder(Question)
@@ -206,6 +210,19 @@ class Submitted(NamedTuple):
 
     number: int
     content: CallContent
+
+
+class Deferred(NamedTuple):
+    """Posted: this call waits for futures. `Submitted`, `InputFailed` or `Cancelled` will follow."""
+
+    number: int
+
+
+class InputFailed(NamedTuple):
+    """Posted: fail this deferred call. Doing that here keeps a long chain of failures from recursing."""
+
+    number: int
+    error: BaseException
 
 
 class Cancelled(NamedTuple):
@@ -272,13 +289,14 @@ class CallableFramework(BuiltInFramework):
         self.grace_ms = DEFAULT_KILL_GRACE_MS
         self.submitter = submitter
         self.retries = retries
-        self.claim = submitter.claim
-        self.settle = submitter.settle
         self.max_workers = max_workers
         #: Calls without a worker, the next one first, by number.
         self.waiting: OrderedDict[int, Call] = OrderedDict()
         #: Task id to call, for calls that a worker has.
         self.launched: dict[str, Call] = {}
+        #: The numbers of the calls that wait for futures.
+        self.deferred: set[int] = set()
+        self.values = KeptValues(self, self)
         self.links = Links(self, dialer, submitter.tell)
         self.workers = Workers(self, worker, slots, self.links)
         self.lane_tasks = LaneTasks(self, self, self.links, borrower)
@@ -314,6 +332,13 @@ class CallableFramework(BuiltInFramework):
         self._awaits_memory = False
         self._awaits_modules = False
 
+    def settle(self, number: int, result: Sequence[bytes], error: str) -> None:
+        """Complete a call of the submitter, or one of the scheduler's own."""
+        if number >= 0:
+            self.submitter.settle(number, result, error)
+        else:
+            self.values.on_own_call_ended(number, error)
+
     # -- the default memory -----------------------------------------------------------------------------------------
 
     def use_default_memory(self, least_mib: int) -> None:
@@ -343,6 +368,7 @@ class CallableFramework(BuiltInFramework):
     def on_posted(self, value: Any) -> None:
         if isinstance(value, Submitted):
             self.waiting[value.number] = Call(value.number, value.content)
+            self.deferred.discard(value.number)
             if value.content.needs_credential and self.workers.add_credential():
                 for lane_task in list(self.lane_tasks.live.values()):
                     self.lane_tasks.close(lane_task)
@@ -358,6 +384,8 @@ class CallableFramework(BuiltInFramework):
             self._on_modules_sent(value)
         elif isinstance(value, Cancelled):
             self.waiting.pop(value.number, None)
+            self.deferred.discard(value.number)
+            self.values.blocked.pop(value.number, None)
             self.to_kill.pop(value.number, None)
             self.unwanted.discard(value.number)
         elif isinstance(value, Terminate):
@@ -369,7 +397,18 @@ class CallableFramework(BuiltInFramework):
             return
         elif isinstance(value, Closing):
             self._close(value)
+        else:
+            self._on_news_of_values(value)
         self._advance()
+
+    def _on_news_of_values(self, news: Deferred | InputFailed | Dropped) -> None:
+        if isinstance(news, Deferred):
+            self.deferred.add(news.number)
+        elif isinstance(news, InputFailed):
+            self.deferred.discard(news.number)
+            self.submitter.settle_with(news.number, None, news.error)
+        else:
+            self.values.release_dropped()
 
     def _on_modules_sent(self, sent: ModulesSent) -> None:
         assert self.modules is not None
@@ -383,6 +422,8 @@ class CallableFramework(BuiltInFramework):
         if self.modules is None or not self.waiting:
             return True
         content = next(iter(self.waiting.values())).content
+        if content.is_copy:
+            return True
         if content.modules_name and self.connected:
             self.modules.request(content.modules_name, content.modules, self.now_s)
 
@@ -398,6 +439,7 @@ class CallableFramework(BuiltInFramework):
         self.terminated = self.terminated or closing.grace_s is not None
         if closing.drop:
             self.dropping = True
+            self.values.withdraw_own_calls()
             calls = list(self.waiting.values())
             self.waiting.clear()
             self.take_back(calls)
@@ -418,7 +460,9 @@ class CallableFramework(BuiltInFramework):
         """Do the work that any event may have made possible. Must be the last action of a callback."""
         if self.to_kill:
             self._kill_unwanted()
+        self.values.prepare()
         self.lane_tasks.dispatch()
+        self.values.prepare()
         if not (self.waiting or self.launched or self.closing):
             self.lane_tasks.lend()
         self._awaits_modules = not self._prepare_modules()
@@ -430,13 +474,15 @@ class CallableFramework(BuiltInFramework):
         is_running = bool(self.launched or self.lane_tasks.live)
         self.waits.set_waiting(bool(self.waiting) and not is_running)
         self.waits.set_backlog(is_running and not self.is_suppressed and self._needs_offers())
-        if (
-            self.closing
-            and not (self.waiting or self.launched or self.lost_calls or self.reads.busy() or self.lane_tasks.busy())
-            and self.lane_tasks.release_all()
-        ):
+        if self.closing and not self._has_unfinished_calls() and self.lane_tasks.release_all():
             self.links.close_all()
             self.stop()
+
+    def _has_unfinished_calls(self) -> bool:
+        """A copy of kept values does not count, since those end with the executor."""
+        if self.deferred or self.values.blocked or self.lost_calls or self.reads.busy() or self.lane_tasks.busy():
+            return True
+        return any(not call.content.is_copy for call in chain(self.waiting.values(), self.launched.values()))
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.tell_id(framework_id)
@@ -478,34 +524,48 @@ class CallableFramework(BuiltInFramework):
     # -- calls go out -----------------------------------------------------------------------------------------------
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
-        # Existing workers first: a new one must import, and run the initializer.
-        for offer in sorted(offers, key=lambda offer: not self.workers.any_on(offer.agent_id)):
+        others = {offer.agent_id for offer in offers if offer.resources.take(self.share) is not None}
+        for offer in sorted(offers, key=self._rank):
+            others.discard(offer.agent_id)
             if offer.agent_id in self.refused or first_unmet(self.constraints, offer):
                 self.decline(offer, BAD_AGENT_REFUSE_S)
             elif 0 < offer.max_time_limit_ms < self.limit_ms:
                 self.decline(offer, why="the calls' time limit is above the maximum there")
             else:
-                tasks = self._fill(offer)
+                tasks = self._fill(offer, others)
                 # If calls did not fit into this message, ask for the remaining resources again at once.
                 self.accept(offer, tasks, refuse_s=0 if self.cut_short else DEFAULT_REFUSE_S)
         self._advance()
 
-    def _fill(self, offer: Offer) -> list[Task]:
-        """As many waiting calls as fit: in free slots of the agent's workers first, then in new workers."""
+    def _rank(self, offer: Offer) -> tuple[int, bool]:
+        """The next call's data first, and then existing workers: a new one must import, and run the initializer."""
+        call = next(iter(self.waiting.values()), None)
+        near_bytes = 0 if call is None else self.values.bytes_on(offer.agent_id, call)
+        return -near_bytes, not self.workers.any_on(offer.agent_id)
+
+    def _fill(self, offer: Offer, others: Collection[AgentId]) -> list[Task]:
+        """As many waiting calls as fit: in free slots of the agent's workers first, then in new workers. The offers of
+        `others` are filled next."""
         tasks: list[Task] = []
         free = offer.resources
         room = MAX_TASKS_BYTES
         self.cut_short = False
         while True:
             self._replace_unreachable(offer.agent_id, free)
+            self.values.prepare()
             if not (self._needs_offers() and self._prepare_modules()):
                 break
-            worker, rest = self.workers.with_free_slot(offer.agent_id, free)
-            share = rest.take(self.share) if worker is not None else None
+            call = self.values.choose_call(offer.agent_id, others)
+            if call is None:
+                self.cut_short = True  # in case the others have no room after all
+                break
+            is_copy = call.content.is_copy
+            worker, rest = self.workers.with_free_slot(offer.agent_id, free, is_copy)
+            share = rest.take(COPY_SHARE if is_copy else self.share) if worker is not None else None
             if worker is None or share is None:
                 break
-            call = next(iter(self.waiting.values()))
-            size = task_bytes(executor_task(call.next_id(), worker.info, share, call.content.data))
+            data = self.values.data_of(call)
+            size = task_bytes(executor_task(call.next_id(), worker.info, share, data))
             if tasks and (size > room or len(tasks) >= MAX_TASKS_PER_ACCEPT):
                 self.cut_short = True
                 break
@@ -515,7 +575,6 @@ class CallableFramework(BuiltInFramework):
                 data = lane_task.content.data
             elif self._launch(call, worker):
                 task_id = call.task_id
-                data = call.content.data
             else:
                 continue
             free = rest - share
@@ -528,7 +587,7 @@ class CallableFramework(BuiltInFramework):
     def _launch(self, call: Call, worker: Worker) -> bool:
         """Take a call from the queue to launch it as a task. Returns False if it was cancelled."""
         del self.waiting[call.number]
-        if not self.claim(call.number, call.next_id()):
+        if call.number >= 0 and not self.submitter.claim(call.number, call.next_id()):
             return False
         call.task_id = call.next_id()
         call.starts += 1
@@ -543,7 +602,9 @@ class CallableFramework(BuiltInFramework):
     def on_message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes) -> None:
         if data[:1] == wire.ADDRESS:
             if worker := self.workers.get(agent_id, executor_id):
-                self.links.on_address(worker, msgspec.msgpack.decode(data[1:], type=LaneAddress))
+                address = msgspec.msgpack.decode(data[1:], type=LaneAddress)
+                self.links.on_address(worker, address)
+                OUTBOX.note_worker(address.boot_id)
         elif data[:1] == wire.PRINTED:
             show(*msgspec.msgpack.decode(data[1:], type=tuple[str, bytes, bytes]))
         elif data[:1] == wire.NO_CWD:
@@ -561,7 +622,10 @@ class CallableFramework(BuiltInFramework):
                 self.lane_tasks.on_reply(lane_task.worker, reply)
                 self._advance()
         elif data[:1] == wire.PARTS:
-            answer = OUTBOX.answer(_QUESTIONS.decode(data[1:]))
+            question = _QUESTIONS.decode(data[1:])
+            if isinstance(question, Poll):
+                question = self.values.without_kept(self.workers.get(agent_id, executor_id), question)
+            answer = OUTBOX.answer(question)
             self.message(agent_id, executor_id, wire.PARTS + msgspec.msgpack.encode(answer), direct=True)
 
     # -- results come home ------------------------------------------------------------------------------------------
@@ -634,8 +698,18 @@ class CallableFramework(BuiltInFramework):
         kind = status.data[:1]
         if status.state is TaskState.FINISHED and call.worker is not None and call.content.parts:
             call.worker.parts = call.content.parts
+            self.values.add_holder(call.worker, call.content.kept)
 
-        if kind in (wire.VALUE, wire.FAILURE):
+        if kind == wire.KEPT and call.worker is not None:
+            self.anything_ran = True
+            self.values.on_kept(call, call.worker, msgspec.msgpack.decode(status.data[1:], type=wire.Kept))
+        elif kind == wire.UNFETCHED:
+            self._on_unfetched(call, status)
+        elif call.content.needs_own_task and kind in (wire.VALUE, wire.FILE):
+            self.settle(call.number, (), f"the worker on agent {status.agent_id} has mesos-actor 0.6; `keep` needs 0.7")
+        elif call.number < 0 and kind == wire.FAILURE:
+            self.settle(call.number, (), f"it has raised {status.message}")
+        elif kind in (wire.VALUE, wire.FAILURE):
             self.anything_ran = True
             self.settle(call.number, (status.data,), "")
         elif kind == wire.FILE:
@@ -646,11 +720,18 @@ class CallableFramework(BuiltInFramework):
         elif status.state is TaskState.ERROR:
             self.settle(call.number, (), f"the cluster refused the call: {status.message or status.reason}")
         elif never_arrived(call, status) and call.starts < MAX_STARTS:
-            self._requeue(call)
+            self.requeue(call)
         elif (status.state is TaskState.FAILED or is_forgotten(status)) and kind != wire.ENDED and status.container_id:
             self._check_whether_begun(_LostCall(call, status, 0))
         else:
             self.lose(call, status)
+
+    def _on_unfetched(self, call: Call, status: Status) -> None:
+        self.values.on_unfetched(call, msgspec.msgpack.decode(status.data[1:], type=wire.Unfetched))
+        if call.starts >= MAX_STARTS:
+            self.settle(call.number, (), self.values.describe_unfetched(call))
+        else:
+            self.requeue(call)
 
     def lose(self, call: Call, status: Status) -> None:
         """Handle a lost call that may have started. Retry it if the submitter allows that; evictions do not count."""
@@ -662,7 +743,7 @@ class CallableFramework(BuiltInFramework):
         elif evicted or self._has_retries(call):
             call.lost += 1
             call.evictions += evicted
-            self._requeue(call)
+            self.requeue(call)
         else:
             never_ran = status.state is TaskState.FAILED and not (self.anything_ran or call.begun or status.data)
             never_ran &= status.reason is Reason.EXECUTOR_TERMINATED  # and not for its memory, or a failed pull
@@ -675,9 +756,9 @@ class CallableFramework(BuiltInFramework):
             if not call.lost:  # a call that is being retried has started before
                 self.submitter.unclaim(call.number, cancel=self.dropping)
             if call.lost or not self.dropping:
-                self._requeue(call)
+                self.requeue(call)
 
-    def _requeue(self, call: Call) -> None:
+    def requeue(self, call: Call) -> None:
         """Put the call at the front of the queue, or fail it if the submitter has terminated its calls."""
         if self.terminated or call.number in self.unwanted:
             self.settle(call.number, (), "the workers were terminated" if self.terminated else TERMINATED)
@@ -688,7 +769,7 @@ class CallableFramework(BuiltInFramework):
     def _refuse_agent(self, call: Call, status: Status) -> None:
         """Stop using an agent whose Python cannot read our pickles. Other agents may still work."""
         self.waits.refusal = self.refused[status.agent_id] = status.data[1:].decode("utf-8", "replace")
-        self._requeue(call)
+        self.requeue(call)
         self.set_timer("refusal", REFUSAL_WAIT_S)
 
     def on_executor_lost(
@@ -728,7 +809,7 @@ class CallableFramework(BuiltInFramework):
         if begun or lost.call.starts >= MAX_STARTS:
             self.lose(lost.call, lost.status)
         else:
-            self._requeue(lost.call)
+            self.requeue(lost.call)
         self._advance()
 
     # -- long results -----------------------------------------------------------------------------------------------
@@ -770,7 +851,10 @@ class CallableFramework(BuiltInFramework):
             self._advance()
         elif name == TICK:
             self.ticking = False
-            self.workers.on_tick(self.reads.busy())
+            self.workers.on_tick(self.reads.busy(), self.values.needs)
+            for worker in self.workers.list_all():
+                if worker.is_leaving and worker.kept:
+                    self.values.copy_from(worker)
             self.lane_tasks.on_tick()
             self._advance()
         elif name == WAITS:

@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import mmap
 import os
 import socket
 import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import BrokenExecutor, Future
+from concurrent.futures import BrokenExecutor, CancelledError, Future
 from concurrent.futures._base import PENDING, RUNNING
 from concurrent.futures.process import BrokenProcessPool
 from functools import partial
@@ -28,12 +27,14 @@ from ....protocol.errors import LocalError
 from ....runtime.client_thread import ClientThread
 from ....runtime.logs import Log
 from ....runtime.loop_signals import ends_by_interrupt
-from ..values import Part
+from ..values import Handle, Part
 from .content import CallContent
-from .framework import Broken, CallableFramework, Cancelled, Closing, Submitted, Terminate
+from .framework import Broken, CallableFramework, Cancelled, Closing, Deferred, InputFailed, Submitted, Terminate
 from .outbox import own_boot_id
+from .pickling import snapshot_of, with_inputs
 from .results import InitializerFailed, WorkerLost, opened
 from .state import UNREAD, Call, Returned
+from .unpickling import map_file
 from .wire import ENDED, FAILURE, VALUE, FileNote, LaneAddress, channel_name, framed, read_framed
 
 MAX_LOCAL_CALL_BYTES = 32 << 10
@@ -148,6 +149,7 @@ class LocalChannel:
                 or self._socket is None
                 or content.modules_name != self._modules_name
                 or content.parts
+                or content.needs_own_task
                 or content.needs_credential  # only the scheduler knows whether this worker has it
             ):
                 return ""
@@ -301,6 +303,59 @@ class _Capacity:
             self._changed.notify_all()
 
 
+class _Inputs:
+    """Submits a call when all futures among its arguments have results, or fails it with the first error."""
+
+    def __init__(self, number: int, content: CallContent, post: Callable[[object], None]) -> None:
+        self._number = number
+        self._futures = content.inputs
+        #: None once the call's fate is posted. The inputs' callbacks then keep no value alive.
+        self._content: CallContent | None = content.with_parcel(content.parcel)
+        self._count = len(content.inputs)
+        self._results: dict[int, Handle] = {}
+        self._post = post
+        self._lock = threading.RLock()
+
+    def watch(self, own: Future[Any]) -> None:
+        """Begin to wait. `own` is the call's future."""
+        futures, self._futures = self._futures, ()
+        own.add_done_callback(self._on_own_end)
+        for position, future in enumerate(futures):
+            future.add_done_callback(partial(self._on_input, position))
+
+    def _on_own_end(self, _own: Future[Any]) -> None:
+        self._conclude(Cancelled(self._number))
+
+    def _on_input(self, position: int, future: Future[Any]) -> None:
+        if self._content is None:
+            return
+        error = CancelledError("an argument's future was cancelled") if future.cancelled() else future.exception()
+        if error is not None:
+            self._conclude(InputFailed(self._number, error))
+            return
+
+        try:
+            self._add_result(position, snapshot_of(future.result()))
+        except Exception as unsendable:  # noqa: BLE001 - as with any argument, the call's future has the error
+            self._conclude(InputFailed(self._number, unsendable))
+
+    def _add_result(self, position: int, result: Handle) -> None:
+        with self._lock:
+            if self._content is None:
+                return
+            self._results[position] = result
+            if len(self._results) == self._count:
+                results = [self._results[position] for position in range(self._count)]
+                self._conclude(Submitted(self._number, with_inputs(self._content, results)))
+
+    def _conclude(self, fate: Submitted | InputFailed | Cancelled) -> None:
+        with self._lock:
+            if self._content is not None:
+                self._content = None
+                self._results.clear()
+                self._post(fate)
+
+
 class Calls:
     """The unfinished calls and their scheduler thread, which calls `run(framework)` until the framework ends."""
 
@@ -358,7 +413,9 @@ class Calls:
                 self._check_open()
                 number = next(self._numbers)
                 # A call that went ahead of unfinished ones could start before them.
-                if not self._futures and (task_id := self.channel.send(number, content)):
+                if content.inputs:
+                    self.framework.post_beyond_limit(Deferred(number))
+                elif not self._futures and (task_id := self.channel.send(number, content)):
                     future._state = RUNNING
                     future.task_id = task_id
                 else:
@@ -369,6 +426,8 @@ class Calls:
             self._room.leave(own_bytes, parts)
             raise
         future.add_done_callback(partial(self._forget, number, own_bytes, parts))
+        if content.inputs:
+            _Inputs(number, content, self.framework.post_beyond_limit).watch(future)
         if len(self._futures) % YIELD_CALLS == YIELD_CALLS - 1:
             time.sleep(0)
         return future
@@ -490,6 +549,11 @@ class Calls:
             self._opening[number] = thread
             thread.start()
 
+    def settle_with(self, number: int, value: object, error: BaseException | None) -> None:
+        """See `Submitter` in state.py."""
+        if future := self._running(number):
+            self._complete(future, value, error)
+
     def settle_from_file(self, number: int, address: LaneAddress, note: FileNote) -> bool:
         """See `Submitter` in state.py."""
         content = _mapped(address, note) if len(self._opening) < MAX_MAPPED_RESULTS else None
@@ -533,5 +597,5 @@ def _mapped(address: LaneAddress, note: FileNote) -> memoryview | None:
     """Map a worker's result file into memory. Returns None if only its agent can read it."""
     name = note.path.rpartition("/")[2]
     with contextlib.suppress(OSError, ValueError), result_file(address, name, os.O_RDONLY | os.O_NONBLOCK) as file:
-        return memoryview(mmap.mmap(file, note.size_bytes, access=mmap.ACCESS_READ))
+        return map_file(file, note.size_bytes)
     return None

@@ -126,6 +126,8 @@ class LaneTasks:
         """Whether a lane task on this worker should run `call`, the first that waits."""
         if worker.failed_lane_tasks >= MAX_FAILED_LANE_TASKS or not self._links.is_up(worker):
             return False
+        if call.content.needs_own_task or not worker.kept.issuperset(call.content.kept):
+            return False
         parts = call.content.parts
         if parts <= worker.parts:
             return True

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
 import stat
 import threading
+import weakref
 from functools import cache
-from pathlib import Path
-from weakref import WeakValueDictionary
+from typing import BinaryIO
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from ....protocol.flow import PIECE_BYTES
 from ..values import (
@@ -25,10 +27,15 @@ from ..values import (
     Released,
     Written,
 )
-from .unpickling import HUGE_BYTES, allocate
+from .unpickling import HUGE_BYTES, allocate, has_ample_space, map_file
 
 SAMPLES = 64
 COMPARED_BYTES = 64 << 10
+MAX_SNAPSHOT_FILES = 64
+"""Each takes a descriptor. Further snapshots are in memory."""
+KEYED_BYTES = 16 << 20
+"""From this size on, a part's name is keyed, and so differs between programs. Loading the cipher then pays."""
+_KEY = os.urandom(16)
 
 
 @cache
@@ -53,6 +60,12 @@ class BlockTable:
         self._by_digest: WeakValueDictionary[bytes, Block] = WeakValueDictionary()
         self._by_sample: WeakValueDictionary[tuple[int, bytes], Block] = WeakValueDictionary()
         self._lock = threading.RLock()
+        self._files: WeakKeyDictionary[Block, BinaryIO] = WeakKeyDictionary()
+        self._has_near_workers = False
+
+    def note_worker(self, boot_id: str) -> None:
+        """Once a worker has run on this host, a large snapshot is an unnamed file, which such a worker can share."""
+        self._has_near_workers |= boot_id == own_boot_id() != ""
 
     def intern(self, data: bytes | memoryview) -> Block:
         # A comparison with a likely block is far cheaper than a copy and a digest.
@@ -61,10 +74,14 @@ class BlockTable:
         if block is not None and _is_equal(block.data, data):
             return block
 
-        snapshot = _snapshot(data)
-        digest = hashlib.sha256(snapshot).digest()[:DIGEST_BYTES]
+        wants_file = self._has_near_workers and len(self._files) < MAX_SNAPSHOT_FILES
+        file, snapshot = (wants_file and _snapshot_in_file(data)) or (None, _snapshot(data))
+        fresh = Block(Part(_digest(snapshot), len(snapshot)), snapshot)
+        if file is not None:
+            self._files[fresh] = file
+            weakref.finalize(fresh, file.close)
         with self._lock:
-            block = self._by_digest.setdefault(digest, Block(Part(digest, len(snapshot)), snapshot))
+            block = self._by_digest.setdefault(fresh.part.digest, fresh)
         self._by_sample[sample] = block
         return block
 
@@ -82,8 +99,42 @@ class BlockTable:
             return Data(question.digest, question.transfer, begin, data)
 
         end = min(question.end_bytes, begin + DIRECT_BYTES)
-        is_written = _write_directly(question.place, block, begin, end)
+        is_written = _write_directly(question.place, block, self._files.get(block), begin, end)
         return Written(question.digest, question.transfer, end if is_written else 0)
+
+
+def _digest(data: bytes | memoryview) -> bytes:
+    """GMAC is five times as fast as SHA-256. Nobody can make it collide, since neither its key nor its tags leave
+    this process."""
+    if len(data) >= KEYED_BYTES:
+        with contextlib.suppress(ImportError):  # a worker's environment may lack the package
+            from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+
+            cipher = Cipher(algorithms.AES(_KEY), modes.GCM(bytes(12))).encryptor()
+            cipher.authenticate_additional_data(data)
+            cipher.finalize()
+            data = _KEY + cipher.tag
+    return hashlib.sha256(data).digest()[:DIGEST_BYTES]
+
+
+def _snapshot_in_file(data: bytes | memoryview) -> tuple[BinaryIO, memoryview] | None:
+    """Copy the data into an unnamed file beside this user's store, and map that. None: memory is the better place."""
+    if isinstance(data, bytes) or len(data) < HUGE_BYTES:
+        return None
+
+    from .caches import cache_directory  # only Linux has what it imports
+
+    with contextlib.suppress(OSError), contextlib.ExitStack() as on_error:
+        directory = cache_directory("values")
+        if directory.stat().st_uid != os.geteuid() or not has_ample_space(directory, len(data)):
+            return None
+        file = on_error.enter_context(open(os.open(directory, os.O_TMPFILE | os.O_RDWR, 0o600), "wb"))
+        file.write(data)
+        file.flush()
+        snapshot = map_file(file.fileno(), len(data))
+        on_error.pop_all()
+        return file, snapshot
+    return None
 
 
 def _snapshot(data: bytes | memoryview) -> bytes | memoryview:
@@ -102,18 +153,26 @@ def _is_equal(first: bytes | memoryview, second: bytes | memoryview) -> bool:
     return all(first[stretch].tobytes().startswith(second[stretch]) for stretch in stretches)
 
 
-def _write_directly(place: Place, block: Block, begin_bytes: int, end_bytes: int) -> bool:
+def _write_directly(place: Place, block: Block, snapshot: BinaryIO | None, begin_bytes: int, end_bytes: int) -> bool:
     """Write a range of a block into a worker's file. Returns False if the bytes must go by message instead.
 
     The worker names only the directory. The file must exist there with the block's own name and size, and be no
-    symbolic link, so a worker cannot have another file of this user overwritten.
+    symbolic link, so a worker cannot have another file of this user overwritten. If the file is this user's
+    own, the block's `snapshot` takes its place. So root never links into another user's directory.
     """
     if not own_boot_id() or place.boot_id != own_boot_id():
         return False
 
-    path = Path(os.fsdecode(place.directory), unfinished_name(block.part))
+    name = unfinished_name(block.part)
     try:
-        with open(os.open(path, os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "wb") as file:
+        with contextlib.ExitStack() as opened:
+            directory = os.open(place.directory, os.O_PATH | os.O_DIRECTORY)
+            opened.callback(os.close, directory)
+            if snapshot is not None and _link_snapshot(snapshot.fileno(), directory, name):
+                return True
+
+            flags = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+            file = opened.enter_context(open(os.open(name, flags, dir_fd=directory), "wb"))
             found = os.fstat(file.fileno())
             if not stat.S_ISREG(found.st_mode) or found.st_size != len(block.data):
                 return False
@@ -121,6 +180,23 @@ def _write_directly(place: Place, block: Block, begin_bytes: int, end_bytes: int
             file.write(memoryview(block.data)[begin_bytes:end_bytes])
     except (OSError, ValueError):  # such as another user's directory; a full disk is reported by the worker's own write
         return False
+    return True
+
+
+def _link_snapshot(snapshot: int, directory: int, name: str) -> bool:
+    """Put a snapshot in the place of a part's file, unless it is there already. Returns whether it is there now."""
+    own = os.fstat(snapshot)
+    found = os.stat(name, dir_fd=directory, follow_symlinks=False)
+    if os.path.samestat(found, own):
+        return True
+    if not found.st_uid == os.fstat(directory).st_uid == own.st_uid or found.st_size != own.st_size:
+        return False
+
+    try:
+        os.link(f"/proc/self/fd/{snapshot}", f"{name}.new", dst_dir_fd=directory, follow_symlinks=True)
+    except OSError:  # another file system, or the file has had a name and has lost it
+        return False
+    os.rename(f"{name}.new", name, src_dir_fd=directory, dst_dir_fd=directory)
     return True
 
 

@@ -8,7 +8,8 @@ import pickle
 import sys
 import time
 from collections import ChainMap, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future
 from functools import cache, lru_cache, partial
 from operator import attrgetter, is_
 from types import BuiltinFunctionType, CellType, CodeType, FunctionType, GenericAlias, MethodType, ModuleType, UnionType
@@ -17,13 +18,24 @@ from typing import Any, NamedTuple, TypeVar
 import cloudpickle
 
 from ....actors.callback_names import names_in
-from ..values import INLINE_BYTES, MIN_BUFFER_BYTES, PART_BYTES, Handle, Manifest, Outbox, Packer, Parcel, check_size
+from ..values import (
+    INLINE_BYTES,
+    MIN_BUFFER_BYTES,
+    PART_BYTES,
+    BlockMaker,
+    Handle,
+    Manifest,
+    Outbox,
+    Packer,
+    Parcel,
+    check_size,
+)
 from .arrays import reduce_array
 from .content import CallContent
 from .handles import ClusterHandle
 from .modules import OwnModules
 from .outbox import OUTBOX
-from .unpickling import resolve_handle
+from .unpickling import resolve_call, resolve_handle, resolve_input
 from .wire import SCALARS, SCRIPT_MARK
 
 # -- whether a function would still be pickled as before, at a fraction of the cost of pickling it ---------------------
@@ -202,7 +214,26 @@ def _plain_arguments(args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
 
 
 def _content(function: Any, args: tuple[Any, ...], kwargs: dict[str, Any], modules: OwnModules) -> CallContent:
-    return CallContent(_pickled((function, args, kwargs)), *modules.archive(), _name(function))
+    inputs: dict[Future[Any], int] = {}
+    parcel = _pickled((function, args, kwargs), inputs)
+    return CallContent(parcel, *modules.archive(), _name(function), inputs=tuple(inputs))
+
+
+class _Resolved(NamedTuple):
+    """A call that has waited for futures, and their results."""
+
+    call: Handle
+    inputs: Sequence[Handle]
+
+
+def snapshot_of(result: Any) -> Handle:
+    """Pickle a future's result for `with_inputs`. Raises pickling errors and InvalidInput."""
+    return result if type(result) is Handle else Handle(_pickled(result))
+
+
+def with_inputs(content: CallContent, inputs: Sequence[Handle]) -> CallContent:
+    """Return a call with the results of its futures. Raises InvalidInput."""
+    return content.with_parcel(_pickled(_Resolved(Handle(content.parcel), inputs)))
 
 
 def _name(function: Any) -> str:
@@ -236,6 +267,8 @@ class CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
     needs_credential = False
     #: Collects the handles of `put`. None: they cannot be pickled.
     handles: list[Handle] | None = None
+    #: Collects the futures, each with its position. None: they cannot be pickled.
+    inputs: dict[Future[Any], int] | None = None
 
     def reducer_override(self, obj: Any) -> Any:
         # Every function that is pickled by value refers to several of cloudpickle's own, which the workers have.
@@ -248,6 +281,13 @@ class CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
         elif type(obj) is Handle and self.handles is not None:
             self.handles.append(obj)
             return resolve_handle, (obj.encoded_manifest,)
+        elif type(obj) is _Resolved and self.handles is not None:
+            self.handles.append(obj.call)
+            return resolve_call, (obj.call.encoded_manifest, obj.inputs)
+        elif issubclass(type(obj), Future):
+            if self.inputs is None:
+                raise TypeError("a future can only be part of a call; here, use its result()")
+            return resolve_input, (self.inputs.setdefault(obj, len(self.inputs)),)
         elif array := reduce_array(obj):
             return array
 
@@ -287,12 +327,13 @@ class _Pieces(io.RawIOBase):
         return size_bytes
 
 
-def _pickled(call: Any) -> Parcel:
-    """Pickle a call. Raises pickling errors and InvalidInput."""
+def _pickled(call: Any, inputs: dict[Future[Any], int] | None = None) -> Parcel:
+    """Pickle a call, and add its futures to `inputs`. Raises pickling errors and InvalidInput."""
     file = _Pieces(inline=True)
     pickler = CallPickler(file, protocol=5)
     handles: list[Handle] = []
     pickler.handles = handles
+    pickler.inputs = inputs
     with contextlib.suppress(_NotInline):
         pickler.dump(call)
         if not handles:
@@ -300,12 +341,12 @@ def _pickled(call: Any) -> Parcel:
         packer = Packer(OUTBOX)
         packer.handles += handles
         return packer.finish([deque(file.pieces)], INLINE_BYTES, pickler.needs_credential)
-    return _pickled_in_parts(call, OUTBOX, PART_BYTES)
+    return pickled_in_parts(call, OUTBOX, PART_BYTES, inputs)
 
 
 def put(value: Any, outbox: Outbox = OUTBOX) -> Handle:
     """Pickle a value once, for any number of calls. Raises pickling errors and InvalidInput."""
-    return Handle(_pickled_in_parts(value, outbox, inline_bytes=0))
+    return Handle(pickled_in_parts(value, outbox, inline_bytes=0))
 
 
 MAX_INLINE_INITIALIZER_BYTES = 4 << 10
@@ -338,7 +379,9 @@ class _ValueFinder(CallPickler):
         return 0
 
 
-def _pickled_in_parts(call: Any, outbox: Outbox, inline_bytes: int) -> Parcel:
+def pickled_in_parts(
+    call: Any, outbox: BlockMaker, inline_bytes: int, inputs: dict[Future[Any], int] | None = None
+) -> Parcel:
     """Pickle a large call so that a value gives the same bytes as in other calls.
 
     What precedes a value shifts its frames, and the numbers by which it refers to its own objects. So the values come
@@ -359,6 +402,7 @@ def _pickled_in_parts(call: Any, outbox: Outbox, inline_bytes: int) -> Parcel:
     file = _Pieces(inline=False)
     pickler = CallPickler(file, protocol=5, buffer_callback=stays_in_pickle)
     pickler.handles = packer.handles
+    pickler.inputs = inputs
     sections: list[deque[bytes]] = [deque()]
     for value in finder.values:
         pickler.dump(value)
@@ -381,7 +425,10 @@ def pickled_initializer(initializer: Callable[..., object] | None, args: Iterabl
         return None
     if not callable(initializer):
         raise TypeError("initializer must be a callable")
-    return _pickled_in_parts((initializer, tuple(args), {}), OUTBOX, MAX_INLINE_INITIALIZER_BYTES)
+    parcel = pickled_in_parts((initializer, tuple(args), {}), OUTBOX, MAX_INLINE_INITIALIZER_BYTES)
+    if parcel.has_kept_parts:
+        raise TypeError("initargs: a handle of `keep` works only in calls of its own executor")
+    return parcel
 
 
 def apply_to_chunk(fn: Callable[..., R], chunk: list[tuple[Any, ...]]) -> list[R]:

@@ -8,7 +8,6 @@ signals, `os.fork`, `multiprocessing` and asyncio work in them as they do in the
 from __future__ import annotations
 
 import contextlib
-import io
 import multiprocessing.reduction
 import os
 import pickle
@@ -64,8 +63,14 @@ def _outcome(call: CallData, arguments: bytes, path: str, settings: WorkerSettin
         if arguments:
             args, kwargs = pickle.loads(arguments)  # noqa: S301 - the submitter's, like the function
         value = function(*args, **kwargs)
+        if call.keeping is not None:
+            from .keeping import keep
+
+            return keep(value, call.keeping, Path(path).parents[1]), ""
         return short_result(value, settings) or returned(value, Path(path), settings), ""
     except BaseException as error:  # noqa: BLE001 - also SystemExit: the call's end is not the process's
+        if call.keeping is not None:  # a file would be taken for the value of a worker that does not know `keep`
+            settings = msgspec.structs.replace(settings, max_result_bytes=settings.inline_result_bytes)
         return raised(error, Path(path), settings)
 
 
@@ -87,9 +92,7 @@ def _unpickle_call(call: CallData, result_path: str, settings: WorkerSettings) -
 
     values = _values_directory(result_path.rpartition(f"/{wire.RESULTS}/")[0])
     load = pickle.load if settings.initializer is None else _initialized(values, settings.initializer).load
-    if call.manifest is None:
-        return load(io.BytesIO(call.pickled))
-    return unpickle(call.manifest, partial(map_part, values), load)
+    return unpickle(call.manifest or Manifest(call.pickled), partial(map_part, values), load)
 
 
 def serve(connection: Connection) -> None:

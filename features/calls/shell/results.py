@@ -17,7 +17,7 @@ import msgspec
 
 from .arrays import reduce_array
 from .bootstrap import missing_module_hint
-from .unpickling import HUGE_BYTES, Pieces, allocate
+from .unpickling import HUGE_BYTES, Pieces, allocate, has_ample_space
 from .wire import FAILURE, FILE, SCALARS, VALUE, Failure, FileNote, WorkerSettings
 
 MAX_TEXT_CHARS = 100_000
@@ -25,6 +25,9 @@ MAX_TEXT_CHARS = 100_000
 BUFFER = b"B"
 SIZE_BYTES = 8
 """A result's largest buffers follow its pickle, each ending with its size and BUFFER. No pickle ends with that byte."""
+PADDING = b"P"
+ALIGNMENT_BYTES = 64
+"""A padding ends likewise, and aligns the next buffer. The submitter maps such a buffer instead of copying it."""
 
 
 class WorkerLost(BrokenProcessPool):
@@ -69,18 +72,18 @@ class ResultWriter(io.RawIOBase):
         self._settings = settings
         self._memory = io.BytesIO()
         self._file: BinaryIO | None = None
-        self._size_bytes = 0
+        self.size_bytes = 0
 
     def writable(self) -> bool:
         return True
 
     def write(self, data: Any) -> int:
         size = memoryview(data).nbytes
-        self._size_bytes += size
-        if self._size_bytes > self._settings.max_result_bytes:
+        self.size_bytes += size
+        if self.size_bytes > self._settings.max_result_bytes:
             most = self._settings.max_result_bytes
             raise ResultTooLong(f"the result is longer than can be sent back: at most {most} bytes")
-        if self._file is None and self._size_bytes > self._settings.inline_result_bytes:
+        if self._file is None and self.size_bytes > self._settings.inline_result_bytes:
             self._file = self._path.open("wb")
             self._file.write(self._memory.getbuffer())
         (self._file or self._memory).write(data)
@@ -97,7 +100,7 @@ class ResultWriter(io.RawIOBase):
         if self._file is None:
             return self._memory.getvalue()
         self._file.close()
-        return FILE + msgspec.msgpack.encode(FileNote(f"{self._path.parent.name}/{self._path.name}", self._size_bytes))
+        return FILE + msgspec.msgpack.encode(FileNote(f"{self._path.parent.name}/{self._path.name}", self.size_bytes))
 
 
 def short_result(value: Any, settings: WorkerSettings) -> bytes:
@@ -142,7 +145,11 @@ def _written(value: Any, pickler: type[pickle.Pickler], path: Path, settings: Wo
     try:
         writer.write(VALUE)
         pickler(writer, protocol=5, buffer_callback=stays_in_pickle).dump(value)
+        is_padded = buffers and settings.pads_results and has_ample_space(path.parent, sum(map(len, buffers)))
         for buffer in buffers:
+            if is_padded:
+                padding = bytes(-(writer.size_bytes + SIZE_BYTES + len(PADDING)) % ALIGNMENT_BYTES)
+                writer.write(padding + len(padding).to_bytes(SIZE_BYTES) + PADDING)
             writer.write(buffer)
             writer.write(len(buffer).to_bytes(SIZE_BYTES) + BUFFER)
         return writer.finish()
@@ -224,8 +231,8 @@ def _pickled(value: Any, pickler: type[cloudpickle.Pickler]) -> bytes:
 # -- at home ----------------------------------------------------------------------------------------------------------
 
 
-def _copy_buffers(pieces: Sequence[bytes | memoryview]) -> list[memoryview]:
-    """Return the buffers behind a result's pickle. Mapping a result's file would keep its room on the worker's disk."""
+def _buffers_of(pieces: Sequence[bytes | memoryview]) -> list[memoryview]:
+    """Return the buffers behind a result's pickle. They are copies, unless the result is a mapped file with padding."""
     rest = [memoryview(piece) for piece in pieces]
 
     def fill_from_end(target: memoryview) -> memoryview:
@@ -240,9 +247,17 @@ def _copy_buffers(pieces: Sequence[bytes | memoryview]) -> list[memoryview]:
         return target
 
     buffers = []
-    while rest[-1][-1:] == BUFFER:
-        trailer = fill_from_end(memoryview(bytearray(SIZE_BYTES + len(BUFFER))))
-        buffers.append(fill_from_end(allocate(int.from_bytes(trailer[:SIZE_BYTES]))))
+    while (kind := bytes(rest[-1][-1:])) in (BUFFER, PADDING):
+        trailer = fill_from_end(memoryview(bytearray(SIZE_BYTES + len(kind))))
+        size_bytes = int.from_bytes(trailer[:SIZE_BYTES])
+        last = rest[-1]
+        if kind == PADDING:
+            fill_from_end(memoryview(bytearray(size_bytes)))
+        elif not last.readonly and last[-size_bytes - 1 : -size_bytes] == PADDING:
+            buffers.append(last[-size_bytes:])
+            rest[-1] = last[:-size_bytes]
+        else:
+            buffers.append(fill_from_end(allocate(size_bytes)))
     return buffers[::-1]
 
 
@@ -253,7 +268,7 @@ def opened(pieces: Sequence[bytes | memoryview]) -> tuple[Any, BaseException | N
             return pickle.loads(pieces[0][1:]), None  # noqa: S301 - as below
         result = io.BufferedReader(Pieces(pieces))
         if result.read(1) == VALUE:
-            return pickle.load(result, buffers=_copy_buffers(pieces)), None  # noqa: S301 - our own worker's answer
+            return pickle.load(result, buffers=_buffers_of(pieces)), None  # noqa: S301 - our own worker's answer
     except BaseException as unpicklable:  # noqa: BLE001 - opening a pickle may raise anything; it is the call's result
         error: BaseException = RemoteError(f"the result cannot be unpickled here: {unpicklable!r}")
         error.__cause__ = unpicklable

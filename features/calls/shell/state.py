@@ -29,6 +29,11 @@ class Call(msgspec.Struct, eq=False):
     evictions: int = 0
     task_id: str = ""
     worker: Worker | None = None
+    #: The holders that its current attempt reads from, and those that have not answered an earlier attempt.
+    sources: tuple[Worker, ...] = ()
+    unanswered: tuple[Worker, ...] = ()
+    #: How often another call has gone first, because that one's data was nearer.
+    passed_over: int = 0
 
     def next_id(self) -> str:
         """The task id of its next attempt."""
@@ -48,6 +53,19 @@ class Worker(msgspec.Struct, eq=False):
     refused_parts: frozenset[Part] = frozenset()
     #: Task ids of the calls and lane tasks it has now.
     busy: dict[str, None] = {}
+    #: The kept parts that it holds, and where other workers read them (kept.py).
+    kept: set[Part] = set()
+    reader: LaneAddress | None = None
+    #: Since its last word about those parts.
+    silent_ticks: int = 0
+    copy_due_s: float = 0.0
+    #: Whether it is drained or outdated; and whether it has exited or was asked to.
+    is_leaving: bool = False
+    is_gone: bool = False
+
+    def can_serve_parts(self, patience_ticks: int) -> bool:
+        """Whether it lives, and has been heard within this time."""
+        return not self.is_gone and self.silent_ticks < patience_ticks
 
 
 class Submitter(Protocol):
@@ -68,6 +86,9 @@ class Submitter(Protocol):
     def settle(self, number: int, result: Sequence[bytes], error: str) -> None:
         """Complete a call. `result` holds the pieces of a result that begins with VALUE or FAILURE. `error` is set
         instead if the cluster caused a failure."""
+
+    def settle_with(self, number: int, value: object, error: BaseException | None) -> None:
+        """Complete a call with a value or an error that needs no unpickling."""
 
     def tell(self, text: str) -> None:
         """Show a one-line message to the user."""

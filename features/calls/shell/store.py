@@ -36,9 +36,11 @@ MEASURE_AGAIN_S = 30.0
 
 class HostStore:
     """The `Store` of inbox.py. It touches no file before its first use, and falls back to `sandbox` if the user has no
-    private cache. `link` becomes a symbolic link to the held parts, for the worker's other processes."""
+    private cache. `link` becomes a symbolic link to the held parts, for the worker's other processes. Those give
+    the worker's `cache`."""
 
-    def __init__(self, sandbox: Path, link: Path | None = None) -> None:
+    def __init__(self, sandbox: Path, link: Path | None = None, cache: Path | None = None) -> None:
+        self._cache = cache
         self._sandbox = sandbox
         self._link = link
         self._directory: Path | None = None
@@ -50,12 +52,25 @@ class HostStore:
     def hold(self, part: Part) -> bool:
         if part in self._claimed:
             return False
-        path = self._own() / part.digest.hex()
+        path = self.path_of(part)
         try:
             os.link(_shared_name(path), path)
-        except FileNotFoundError:
-            return False
+        except (FileNotFoundError, FileExistsError):  # a call's process links what it has kept
+            return path.exists()
         return True
+
+    def path_of(self, part: Part) -> Path:
+        """Return the file of a part that is held."""
+        return self._own() / part.digest.hex()
+
+    def read(self, part: Part, offset_bytes: int, length_bytes: int) -> bytes:
+        with self.path_of(part).open("rb", buffering=0) as file:
+            return os.pread(file.fileno(), length_bytes, offset_bytes)
+
+    def sweep(self) -> None:
+        """Delete what dead workers and their processes have left on this host."""
+        if self._directory is not None:
+            sweep_values(self._directory.parents[1])
 
     def claim(self, part: Part) -> bool:
         path = self._own() / unfinished_name(part)
@@ -81,7 +96,7 @@ class HostStore:
         self._claimed.add(part)
         return True
 
-    def write(self, part: Part, offset_bytes: int, data: bytes) -> None:
+    def write(self, part: Part, offset_bytes: int, data: bytes | memoryview) -> None:
         with (self._own() / unfinished_name(part)).open("r+b") as file:
             file.seek(offset_bytes)
             file.write(data)
@@ -104,7 +119,7 @@ class HostStore:
         room_bytes = self._measure_room(parts)
         if room_bytes >= size_of(parts):
             return room_bytes
-        sweep_values(self._own().parents[1])
+        self.sweep()
         self._measured_s = -math.inf
         return self._measure_room(parts)
 
@@ -152,7 +167,7 @@ class HostStore:
     def _own(self) -> Path:
         if self._directory is None:
             try:
-                self._directory = self._open(cache_directory("values"))
+                self._directory = self._open(self._cache or cache_directory("values"))
             except OSError as error:
                 sys.stderr.write(f"this worker keeps its own copy of large values: {error}\n")
                 self._directory = self._open(self._sandbox / ".own-values")
@@ -213,9 +228,13 @@ class MemoryStore:
 
     def __init__(self) -> None:
         self.contents: dict[Part, bytearray] = {}
+        self._finished: set[Part] = set()
 
     def hold(self, part: Part) -> bool:
-        return False
+        return part in self._finished
+
+    def read(self, part: Part, offset_bytes: int, length_bytes: int) -> bytes:
+        return bytes(self.contents[part][offset_bytes : offset_bytes + length_bytes])
 
     def claim(self, part: Part) -> bool:
         if part in self.contents:
@@ -223,14 +242,15 @@ class MemoryStore:
         self.contents[part] = bytearray(part.size_bytes)
         return True
 
-    def write(self, part: Part, offset_bytes: int, data: bytes) -> None:
+    def write(self, part: Part, offset_bytes: int, data: bytes | memoryview) -> None:
         self.contents[part][offset_bytes : offset_bytes + len(data)] = data
 
     def finish(self, part: Part) -> None:
-        """Do nothing: no other worker waits for the part."""
+        self._finished.add(part)
 
     def release(self, part: Part) -> None:
         self.contents.pop(part, None)
+        self._finished.discard(part)
 
     def room_bytes(self, parts: list[Part]) -> int:
         return sys.maxsize
@@ -249,3 +269,4 @@ class MemoryStore:
 
     def close(self) -> None:
         self.contents.clear()
+        self._finished.clear()

@@ -8,7 +8,7 @@ import mmap
 import os
 import pickle
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextvars import ContextVar
 from functools import cache, partial
 from pathlib import Path
@@ -20,7 +20,10 @@ from ..values import Manifest, Part
 
 HUGE_BYTES = 4 << 20
 """From this size on, `allocate` pays."""
+SPARED_BYTES = 8 << 30
+"""Mapped values leave so much of a disk free, and at least a tenth."""
 _UNPICKLE: ContextVar[Callable[[Manifest], Any]] = ContextVar("unpickle")
+_INPUTS: ContextVar[Sequence[Any]] = ContextVar("inputs")
 
 
 def unpickle(manifest: Manifest, read: Callable[[Part], memoryview], load: Callable[..., Any] = pickle.load) -> Any:
@@ -35,7 +38,24 @@ def unpickle(manifest: Manifest, read: Callable[[Part], memoryview], load: Calla
 
 def resolve_handle(encoded_manifest: bytes) -> Any:
     """Return a handle's value. A handle is pickled as a call of this function."""
-    return _UNPICKLE.get()(msgspec.msgpack.decode(encoded_manifest, type=Manifest))
+    manifest = msgspec.msgpack.decode(encoded_manifest, type=Manifest)
+    if (resolve := _UNPICKLE.get(None)) is not None:
+        return resolve(manifest)
+    return unpickle(manifest, partial(map_part, Path()))  # a call without parts, and so a handle without any
+
+
+def resolve_call(encoded_manifest: bytes, inputs: Sequence[Any]) -> Any:
+    """Return a call that has waited for futures, with `inputs` in their places."""
+    token = _INPUTS.set(inputs)
+    try:
+        return resolve_handle(encoded_manifest)
+    finally:
+        _INPUTS.reset(token)
+
+
+def resolve_input(position: int) -> Any:
+    """Return a future's result. A future is pickled as a call of this function."""
+    return _INPUTS.get()[position]
 
 
 def allocate(size_bytes: int) -> memoryview:
@@ -47,21 +67,32 @@ def allocate(size_bytes: int) -> memoryview:
 
 
 def map_part(directory: Path, part: Part) -> memoryview:
-    """Map a part's file. Only the pages that are changed become this process's own. Raises OSError."""
+    """Map a part's file, as `map_file` does. Raises OSError."""
+    with (directory / part.digest.hex()).open("rb", buffering=0) as file:
+        return map_file(file.fileno(), part.size_bytes)
+
+
+def map_file(file: int, size_bytes: int) -> memoryview:
+    """Map a file of this size. Only the pages that are changed become this process's own. Raises OSError."""
     import ctypes
 
     # Before Python 3.13, each `mmap.mmap` keeps a descriptor open, and a model may have thousands of buffers.
-    with (directory / part.digest.hex()).open("rb", buffering=0) as file:
-        if os.fstat(file.fileno()).st_size != part.size_bytes:
-            raise OSError(f"{file.name} does not have the {part.size_bytes} bytes that were sent")
-        access = mmap.PROT_READ | mmap.PROT_WRITE
-        address = _libc().mmap(None, part.size_bytes, access, mmap.MAP_PRIVATE, file.fileno(), 0)
+    if os.fstat(file).st_size != size_bytes:
+        raise OSError(f"a value's file does not have the {size_bytes} bytes that were sent")
+    address = _libc().mmap(None, size_bytes, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_PRIVATE, file, 0)
     if address == ctypes.c_void_p(-1).value:
-        raise OSError(f"{part.size_bytes} bytes cannot be mapped: {os.strerror(ctypes.get_errno())}")
+        raise OSError(f"{size_bytes} bytes cannot be mapped: {os.strerror(ctypes.get_errno())}")
 
-    memory = (ctypes.c_ubyte * part.size_bytes).from_address(address)
-    weakref.finalize(memory, _libc().munmap, address, part.size_bytes).atexit = False
+    memory = (ctypes.c_ubyte * size_bytes).from_address(address)
+    weakref.finalize(memory, _libc().munmap, address, size_bytes).atexit = False
     return memoryview(memory).cast("B")
+
+
+def has_ample_space(directory: str | Path, size_bytes: int) -> bool:
+    """Whether a file of this size may stand in for memory there, which it does for as long as its value lives."""
+    found = os.statvfs(directory)
+    left_bytes = found.f_bavail * found.f_frsize - size_bytes
+    return left_bytes >= max(SPARED_BYTES, found.f_blocks * found.f_frsize // 10)
 
 
 @cache

@@ -6,7 +6,7 @@ import os
 
 import msgspec
 
-from ..values import INLINE_BYTES, MAX_VALUE_BYTES, Manifest
+from ..values import INLINE_BYTES, MAX_VALUE_BYTES, Holder, Keeping, Manifest
 
 HEADER_BYTES = 4
 
@@ -39,6 +39,9 @@ WRONG_PYTHON = b"P"
 ENDED = b"X"
 """First byte of a result: a pickled value, a `Failure`, a `FileNote`, a text that names both Python versions, or a
 marker that the process exited during the call."""
+KEPT = b"K"
+UNFETCHED = b"M"
+"""First byte of a result: a `Kept`; an `Unfetched`, after which the call has not begun."""
 FORGET = b"D"
 """First byte of a message to a worker: remove the result file of the task named by the rest."""
 PARTS = b"A"
@@ -89,6 +92,10 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     show_output: bool = True
     cwd: bytes = b""
     """The submitter's working directory, in which calls run if they can enter it."""
+    relay_pass: str = ""
+    """For the masters' relay, through which a worker reads from the workers that it cannot reach."""
+    pads_results: bool = False
+    """Whether the submitter reads the padding that lets it map a result's buffers."""
 
 
 class LaneAddress(msgspec.Struct, frozen=True):
@@ -102,6 +109,8 @@ class LaneAddress(msgspec.Struct, frozen=True):
     results_inode: tuple[int, int] = (0, 0)
     """Device and inode of `results_path`, the RESULTS directory. A submitter that sees it reads results there."""
     error: str = ""
+    reader_secret: str = ""
+    """As `Holder.secret`."""
 
 
 class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -114,6 +123,34 @@ class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
     """Pickled positional and keyword arguments that replace those of the call."""
     is_lane_task: bool = msgspec.field(default=False, name="lease")
     """Its calls arrive over the lane. Workers that outlive an upgrade know the field by its encoded name."""
+    keeping: Keeping | None = None
+    """If set, the result stays on the worker."""
+    holders: tuple[Holder, ...] = ()
+    """Where the call's kept parts are."""
+    is_copy: bool = False
+    """The worker only fetches those parts, and holds them."""
+
+
+class KeptValue(msgspec.Struct, frozen=True, array_like=True):
+    """One value that a worker keeps."""
+
+    manifest: Manifest
+    needs_credential: bool = False
+
+
+class Kept(msgspec.Struct, frozen=True):
+    """The result of a call of `keep`, or of a copy. `is_list`: the values are the items of a generator."""
+
+    values: tuple[KeptValue, ...] = ()
+    is_list: bool = False
+    address: LaneAddress = LaneAddress()
+
+
+class Unfetched(msgspec.Struct, frozen=True):
+    """The holder with this key has not answered, or lacks a part."""
+
+    key: str
+    is_missing: bool
 
 
 class Failure(msgspec.Struct, frozen=True):

@@ -31,15 +31,17 @@ from ....isolation.launcher.process_tree import boot_id
 from ....isolation.memory_use import read_process_memory
 from ....isolation.portable_calls import pidfd_open
 from ....protocol.errors import LocalError
-from ....protocol.ids import TaskId
+from ....protocol.ids import Address, TaskId
 from ....protocol.messages.values import Statistics, Task
 from ....protocol.task_state import TaskState
 from ....runtime.credentials import secrets_with_key
 from ....runtime.session import run_executor
-from ....transport.lane import LaneListener
-from ..inbox import Inbox, Source
+from ....transport.lane import MAX_READER_FRAMES, LaneDialer, ReadableLaneListener
+from ....transport.routing.routes import Routes
+from ..inbox import MISSING, SILENT, Inbox, Source
 from ..lane import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, OVERDUE_S, Payload, Receiver, Reply, Request
-from ..values import Answer, Manifest, Question
+from ..peers import PeerFrame, Peers
+from ..values import Answer, Manifest, Question, Read
 from . import wire
 from .bootstrap import problems
 from .output import OutputTail
@@ -50,6 +52,7 @@ from .unpacking import unpack_modules
 from .wire import CallData, LaneAddress, WorkerSettings, begun_line, channel_name, framed
 
 _ANSWERS = msgspec.msgpack.Decoder(Answer)
+_READS = msgspec.msgpack.Decoder(Read)
 _REQUESTS = msgspec.msgpack.Decoder(Request)
 
 
@@ -132,22 +135,30 @@ class LaneTaskRunner:
 
 
 class LaneServer:
-    """Listens on `host` for the client of `settings`. `address` says where, or why listening failed."""
+    """Listens on `host` for the client of `settings`, and for the workers that read kept parts from `inbox`.
+    `address` says where, or why listening failed."""
 
-    def __init__(self, sandbox: Path, host: str, settings: WorkerSettings) -> None:
+    def __init__(self, sandbox: Path, host: str, settings: WorkerSettings, inbox: Inbox) -> None:
+        self._inbox = inbox
         self.lane_tasks: dict[str, LaneTaskRunner] = {}
         self._results = sandbox / wire.RESULTS
-        self._listener: LaneListener | None = None
+        self._listener: ReadableLaneListener | None = None
         self._has_heard = False
         try:
             results = self._results.stat()
             ports = range(*settings.lane_ports)
-            self._listener = listener = LaneListener(host, ports, settings.lane_key, MAX_FRAME_BYTES, self._on_frame)
+            listener = ReadableLaneListener(
+                host, ports, settings.lane_key, MAX_FRAME_BYTES, self._on_frame, self._on_read
+            )
         except OSError as error:
             self.address = LaneAddress(error=f"it cannot listen on {host}: {error}")
         else:
             inode = (results.st_dev, results.st_ino)
-            self.address = LaneAddress(listener.endpoint, listener.key, boot_id(), os.fsencode(self._results), inode)
+            path = os.fsencode(self._results)
+            self._listener = listener
+            self.address = LaneAddress(
+                listener.endpoint, listener.key, boot_id(), path, inode, reader_secret=listener.reader_secret
+            )
 
     def follow(self, host: str) -> None:
         """Listen on `host` too, if the agent's address has changed."""
@@ -184,6 +195,12 @@ class LaneServer:
     def _on_frame(self, frame: bytes) -> None:
         if reply := self.answer(frame):
             self._send(reply)
+
+    def _on_read(self, frame: bytes) -> bytes | None:
+        try:
+            return msgspec.msgpack.encode(self._inbox.answer(_READS.decode(frame)))
+        except msgspec.DecodeError:
+            return None
 
     def _send(self, reply: Reply) -> None:
         if self._listener is not None:
@@ -326,10 +343,15 @@ class CallProcess:
             self.ending = f"was ended by signal {-status} ({signal.strsignal(-status)})"
 
 
+def _masters(settings: WorkerSettings) -> list[str]:
+    """The agent's list comes first, because the submitter's names for the masters may mean nothing on this host."""
+    names = f"{os.environ.get('MESOS_ACTOR_MASTERS', '')},{settings.masters}".split(",")
+    return list(dict.fromkeys(filter(None, names)))
+
+
 def _environment(settings: WorkerSettings, modules: Path | None) -> dict[str, str]:
     """Return an environment in which calls and their children find the submitter's modules and the cluster."""
-    # The agent's list comes first, because the submitter's names for the masters may mean nothing on this host.
-    masters = dict.fromkeys(filter(None, f"{os.environ.get('MESOS_ACTOR_MASTERS', '')},{settings.masters}".split(",")))
+    masters = _masters(settings)
     added = {"MESOS_ACTOR_MASTERS": ",".join(masters)} if masters else {}
     # The submitter's directory may be another user's, or hidden.
     if not secrets_with_key() and settings.key_dir and os.access(settings.key_dir, os.R_OK | os.X_OK):
@@ -352,8 +374,12 @@ class CallableExecutor(Executor):
         self.lane: LaneServer | None = None
         self.sandbox = sandbox
         self.start = start
-        self.inbox = Inbox(HostStore(sandbox, sandbox / wire.VALUES))
+        self.store = HostStore(sandbox, sandbox / wire.VALUES)
+        self.inbox = Inbox(self.store)
         self._submitter = Source(self._ask)
+        self._routes = Routes()
+        self.dialer = LaneDialer(MAX_FRAME_BYTES, MAX_READER_FRAMES, self._routes)
+        self._peers = Peers(self.inbox, self._submitter, self.dialer, self._post_frame, lambda: self.now_s)
         self.settings = WorkerSettings((0, 0), 1)
         self.refusal = ""
         self.modules: Path | None = None
@@ -380,13 +406,19 @@ class CallableExecutor(Executor):
                 "use the same minor version on both sides"
             )
         prepare(self.sandbox, self.settings.slots)
+        self._routes.masters = [Address(f"tcp://{master}/master") for master in _masters(self.settings)]
+        self._routes.word = self.settings.relay_pass
         if self.settings.cwd and not os.access(self.settings.cwd, os.X_OK):
             text = f"{self.agent_host} cannot enter {os.fsdecode(self.settings.cwd)!r}, so calls there run in a sandbox"
             self.message(wire.NO_CWD + f"{text}; return their results instead of writing files".encode())
         if self.settings.lane_key and not self.refusal:
-            self.lane = self.lane or LaneServer(self.sandbox, self.agent_host, self.settings)
-            self.lane.follow(self.agent_host)
+            self._listen()
             self.on_message(wire.ADDRESS)
+
+    def _listen(self) -> LaneAddress:
+        self.lane = self.lane or LaneServer(self.sandbox, self.agent_host, self.settings, self.inbox)
+        self.lane.follow(self.agent_host)
+        return self.lane.address
 
     def on_launch(self, task: Task) -> None:
         if self.refusal:
@@ -404,8 +436,58 @@ class CallableExecutor(Executor):
         call = msgspec.msgpack.decode(task.data, type=CallData)
         if not call.is_lane_task:
             self.set_timer(task.task_id, TELL_RUNNING_AFTER_S)
-        self._fetch(task.task_id, call.manifest or Manifest())
         self.set_timer(OUTPUT, OUTPUT_S)
+        if (call.keeping or call.is_copy) and (problem := self._prepare_to_keep()):
+            self._fail(task.task_id, f"the worker cannot keep values: {problem}")
+        elif call.holders:
+            self._peers.gather(task.task_id, call.holders, partial(self._on_gathered, task.task_id, call))
+            self._advance_inbox()
+        else:
+            self._fetch(task.task_id, call.manifest or Manifest())
+
+    def _prepare_to_keep(self) -> str:
+        """Make the directory for the values, and listen for their readers. Returns why that is not possible."""
+        try:
+            self.store.place()
+        except OSError as error:
+            return str(error)
+        return self._listen().error
+
+    def _post_frame(self, frame: PeerFrame) -> None:
+        with contextlib.suppress(LocalError):  # the run is over, or its queue is full and the piece is read again
+            self.post(frame)
+
+    def _on_gathered(self, task_id: TaskId, call: CallData, error: str, holder_key: str) -> None:
+        if error in (MISSING, SILENT):
+            unfetched = wire.Unfetched(holder_key, is_missing=error == MISSING)
+            self.on_posted(CallOutcome(task_id, wire.UNFETCHED + msgspec.msgpack.encode(unfetched), error))
+        elif error:
+            self._fail(task_id, error)
+        elif call.is_copy:
+            self.on_posted(CallOutcome(task_id, wire.KEPT + msgspec.msgpack.encode(wire.Kept()), ""))
+        else:
+            self._fetch(task_id, call.manifest or Manifest())
+
+    def _pin(self, outcome: CallOutcome) -> CallOutcome:
+        """Take over the parts that a call's process has kept, and add this worker's address to its result."""
+        kept = msgspec.msgpack.decode(outcome.result[1:], type=wire.Kept)
+        try:
+            self.inbox.pin(
+                (part for value in kept.values for part in value.manifest.parts), self._submitter, self.now_s
+            )
+        except OSError as error:
+            return self._failure(outcome.task_id, str(error))
+
+        self._set_inbox_timer()
+        kept = msgspec.structs.replace(kept, address=self._listen())
+        return outcome._replace(result=wire.KEPT + msgspec.msgpack.encode(kept))
+
+    def _failure(self, task_id: TaskId, error: str) -> CallOutcome:
+        path = self.sandbox / wire.RESULTS / Path(task_id).name
+        return CallOutcome(task_id, *raised(OSError(error), path, self.settings))
+
+    def _fail(self, task_id: TaskId, error: str) -> None:
+        self.on_posted(self._failure(task_id, error))
 
     def _fetch(self, task_id: TaskId, manifest: Manifest) -> None:
         """Fetch a task's large values. There is no time limit: if the submitter is gone, its framework ends."""
@@ -422,13 +504,15 @@ class CallableExecutor(Executor):
 
     def _advance_inbox(self) -> None:
         self.inbox.advance(self.now_s)
+        self._set_inbox_timer()
+
+    def _set_inbox_timer(self) -> None:
         if self.inbox.due_s < math.inf:
             self.set_timer(FETCH, max(MIN_TIMER_S, self.inbox.due_s - self.now_s))
 
     def _on_fetched(self, task_id: TaskId, error: str) -> None:
         if error:
-            path = self.sandbox / wire.RESULTS / Path(task_id).name
-            self.on_posted(CallOutcome(task_id, *raised(OSError(error), path, self.settings)))
+            self._fail(task_id, error)
         else:
             self._start_task(task_id)
 
@@ -473,8 +557,16 @@ class CallableExecutor(Executor):
         if isinstance(value, LaneTaskReady):
             if value.task_id in self.tasks:
                 self.update(value.task_id, TaskState.RUNNING)
-            return
-        task_id, result, line, statistics = value
+        elif isinstance(value, PeerFrame):
+            self._peers.on_frame(value)
+            self._advance_inbox()
+        else:
+            self._on_outcome(self._pin(value) if value.result[:1] == wire.KEPT else value)
+
+    def _on_outcome(self, outcome: CallOutcome) -> None:
+        task_id, result, line, statistics = outcome
+        if result == wire.ENDED:
+            self.store.sweep()  # the process may have begun to keep a value
         self.inbox.release(task_id, self.now_s)
         self._report_output()
         if self.lane is not None and task_id in self.lane.lane_tasks:
@@ -517,7 +609,7 @@ class CallableExecutor(Executor):
         else:
             self._signal(task_id, signal.SIGTERM)
         self.set_timer(KILL + task_id, grace_s)
-        if self.inbox.is_waiting(task_id):
+        if self._peers.cancel(task_id) or self.inbox.is_waiting(task_id):
             self.on_posted(CallOutcome(task_id, b"", NOT_BEGUN))
 
     def _signal(self, task_id: TaskId, number: signal.Signals) -> None:
@@ -589,6 +681,7 @@ def main() -> None:
     try:
         run_executor(worker)
     finally:
-        worker.inbox.store.close()
+        worker.store.close()
+        worker.dialer.close()
         if worker.lane is not None:
             worker.lane.close()

@@ -82,6 +82,8 @@ class Links:
         if worker.address is not None and worker.address.endpoint == address.endpoint:
             return
         worker.address = address
+        if address.reader_secret:
+            worker.reader = address
         if address.error:
             self._report(worker, address.error)
         elif len(self._links) >= MAX_LINKS and worker not in self._links:
@@ -140,6 +142,8 @@ class Links:
 
 RETIRE_TICKS = 60
 """A worker without tasks is asked to exit after this many ticks, and again at the same interval."""
+NEEDED_TICKS = 10
+"""A worker that stays for its kept values is looked at again after this many ticks."""
 MAX_RETIRE_REQUESTS = 10
 """A worker is forgotten after this many requests to exit. It then ends with the framework."""
 
@@ -182,12 +186,20 @@ class Workers:
     def _is_outdated(self, worker: Worker) -> bool:
         return worker.info.command != self._pattern.command
 
-    def with_free_slot(self, agent_id: AgentId, free: Resources) -> tuple[Worker | None, Resources]:
+    def with_free_slot(
+        self, agent_id: AgentId, free: Resources, for_copy: bool = False
+    ) -> tuple[Worker | None, Resources]:
         """Return a worker with a free slot and the rest of `free`, less the overhead of the worker if it is new."""
+        wanted = self._pattern.resources
         for worker in self._by_agent.get(agent_id, {}).values():
-            if len(worker.busy) < self._slots and worker.idle_ticks < RETIRE_TICKS and not self._is_outdated(worker):
+            has_gpus = worker.info.resources.scalar("gpus") == wanted.scalar("gpus")
+            is_usable = not (worker.is_gone or self._is_outdated(worker)) and (has_gpus or for_copy)
+            if len(worker.busy) < self._slots and is_usable:
                 return worker, free
-        part = free.take(self._pattern.resources)
+
+        part = free.take(wanted)
+        if part is None and for_copy:  # the worker that is to leave may have the last GPU
+            part = free.take(Resources(tuple(resource for resource in wanted if resource.name != "gpus")))
         if part is None:
             return None, free
         info = replace(self._pattern, executor_id=ExecutorId(f"calls-{self._made}"), resources=part)
@@ -212,6 +224,7 @@ class Workers:
         """Forget a worker, if it is known, and close its link."""
         known = self._by_agent.get(agent_id, {})
         if worker := known.pop(executor_id, None):
+            worker.is_gone = True
             self._links.close(worker)
             if not known:
                 del self._by_agent[agent_id]
@@ -219,15 +232,26 @@ class Workers:
     def remove_all(self) -> None:
         """Forget all workers, and close their links."""
         self._links.close_all()
+        for worker in self.list_all():
+            worker.is_gone = True
         self._by_agent.clear()
 
-    def on_tick(self, reading: bool) -> None:
-        """Maintain the links, and retire idle workers: at once if drained or outdated, unless `reading` results."""
-        for worker in [worker for known in self._by_agent.values() for worker in known.values()]:
+    def list_all(self) -> list[Worker]:
+        return [worker for known in self._by_agent.values() for worker in known.values()]
+
+    def on_tick(self, reading: bool, is_needed: Callable[[Worker], bool]) -> None:
+        """Maintain the links, and retire the idle workers that are not needed for their kept values: at once if drained
+        or outdated, unless `reading` results."""
+        for worker in self.list_all():
+            worker.is_leaving = worker.agent_id in self.draining or self._is_outdated(worker)
+            worker.silent_ticks += bool(worker.kept) and self._framework.connected
             if not worker.busy and self._framework.connected:
                 worker.idle_ticks += 1
-                if (worker.agent_id in self.draining or self._is_outdated(worker)) and not reading:
+                if worker.is_leaving and not reading:
                     worker.idle_ticks = max(worker.idle_ticks, RETIRE_TICKS)
+            if worker.idle_ticks >= RETIRE_TICKS and is_needed(worker):
+                worker.idle_ticks = RETIRE_TICKS - NEEDED_TICKS
+            worker.is_gone = worker.idle_ticks >= RETIRE_TICKS
             requests, rest = divmod(worker.idle_ticks, RETIRE_TICKS)
             if not requests:
                 self._links.on_tick(worker)

@@ -10,6 +10,7 @@ from ....features.calls.shell.framework import Closing
 from ..stage import Stage
 from ..workload import MakeCalls
 from .call_workers import LARGE_RESULT_BYTES, SimSubmitter
+from .kept_values import RANDOM
 
 GAPS_US = (20_000, 300_000, 300_000, SECOND_US, 3 * SECOND_US, 8 * SECOND_US)
 CRASH_DELAYS_US = (500, 5_000, 100_000)
@@ -62,6 +63,10 @@ class CallUser:
 
     def _submit_some(self) -> None:
         rng = self._rng
+        if self._step.keeps_values and rng.random() < 0.8:
+            self._use_kept_values()
+            return
+
         kind = rng.choice(("single", "single", "map", "map", "long", "large"))
         if kind == "single":
             self.submitter.submit(1, rng.choice((100, 200_000)))
@@ -71,6 +76,16 @@ class CallUser:
             self.submitter.submit(rng.randint(1, 4), rng.choice((1, 4, 20)) * SECOND_US, function=b"long")
         else:
             self.submitter.submit(1, result_bytes=LARGE_RESULT_BYTES)
+
+    def _use_kept_values(self) -> None:
+        rng = self._rng
+        handles = self.submitter.handles
+        for _ in range(rng.randint(1, 4)):
+            inputs = rng.sample(list(handles), min(len(handles), rng.randint(0, 3)))
+            took_us = rng.choice((100, 100, 200_000, 2 * SECOND_US))
+            self.submitter.submit_with(inputs, rng.random() < 0.7, took_us, rng.choice((b"f", b"f", b"f", RANDOM)))
+        for number in [number for number in handles if rng.random() < 0.15]:
+            del handles[number]
 
     def _crash_a_worker(self) -> None:
         workers = [worker for worker in self.submitter.workers.values() if worker.host.up]

@@ -26,11 +26,12 @@ from ....features.calls.lane import (
     Request,
     entry_end,
 )
+from ....features.calls.peers import PeerFrame
 from ....features.calls.shell import wire
 from ....features.calls.shell.content import CallContent
 from ....features.calls.shell.framework import CallableFramework, Cancelled, Closing, Submitted, Terminate
 from ....features.calls.shell.state import UNREAD, Call, Returned
-from ....features.calls.values import Manifest, Parcel
+from ....features.calls.values import SEED_BYTES, Handle, Keeping, Manifest, Parcel, Part
 from ....protocol.ids import ExecutorId, TaskId
 from ....protocol.messages.base import Message
 from ....protocol.messages.scheduler import Update
@@ -39,6 +40,7 @@ from ....protocol.ownership import EVICTORS
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TaskState
 from ..stage import Stage
+from .kept_values import SimValues
 from .user import fail_later
 
 CANCELLED = "cancelled"
@@ -67,6 +69,9 @@ class SimSubmitter:
         self.task_ids: dict[int, str] = {}
         self.errors: dict[int, str] = {}
         """Settled call -> its error, empty if it has a result."""
+        self.handles: dict[int, Handle] = {}
+        """The results of `keep`, by call. Delete one to drop its value."""
+        self.first_values: dict[Part, bytes] = {}
         self.told: list[str] = []
         self.workers: dict[str, SimWorker] = {}
         self._links: dict[str, Callable[[bytes], None]] = {}
@@ -103,6 +108,17 @@ class SimSubmitter:
                 self.framework.post(Submitted(number, content))
         return numbers
 
+    def submit_with(self, inputs: Sequence[int], keeps: bool, took_us: int = 100, function: bytes = b"f") -> int:
+        """Submit a call that gets the kept values of the calls `inputs`, and return its number."""
+        number = self.submitted
+        self.submitted += 1
+        blocks = tuple(dict.fromkeys(block for call in inputs for block in self.handles[call].parcel.blocks))
+        manifest = Manifest(function, of_handles=tuple(block.part for block in blocks))
+        keeping = Keeping(number.to_bytes(SEED_BYTES), is_checked=self._retries > 0) if keeps else None
+        content = CallContent(Parcel(manifest, blocks), arguments=encode((number, took_us, 0)), keeping=keeping)
+        self.framework.post(Submitted(number, content))
+        return number
+
     def post(self, value: object) -> None:
         """Pass a value to the scheduler, as the program's thread does."""
         if isinstance(value, Closing) and value.grace_s is not None:
@@ -124,9 +140,11 @@ class SimSubmitter:
         """Return the calls that have neither a result nor an error."""
         return [number for number in range(self.submitted) if number not in self.errors]
 
-    def start(self, arguments: bytes) -> tuple[bytes, int]:
+    def start(self, arguments: bytes, is_recomputed: bool = False) -> tuple[bytes, int]:
         """Note that a worker starts a call. Returns the call's result, and its duration in microseconds."""
         number, took_us, result_bytes = decode(arguments)
+        if is_recomputed and self._retries:
+            return b"", took_us
         self.starts[number] += 1
         allowed = 1 + self._retries
         if self._retries:
@@ -143,6 +161,11 @@ class SimSubmitter:
         if is_lost and len(self._claims.get(number, ())) <= self._retries:
             self.fail("futures-are-true", f"call {number} has failed with retries left: {error}")
         self.errors[number] = error
+
+    def settle_with(self, number: int, value: object, error: BaseException | None) -> None:
+        assert isinstance(value, Handle)
+        self.settle(number, (b"V%d " % number,), "")
+        self.handles[number] = value
 
     def fail(self, name: str, text: str) -> None:
         """End the run with the violation of this invariant."""
@@ -266,6 +289,7 @@ class SimWorker(Executor):
     def __init__(self, submitter: SimSubmitter) -> None:
         self.submitter = submitter
         self.lane_tasks: dict[str, SimRunner] = {}
+        self.values = SimValues(self)
 
     def on_start(self) -> None:
         assert isinstance(self._callback_driver, ExecutorActor)
@@ -276,6 +300,8 @@ class SimWorker(Executor):
         self.files = self.agent.survivors.files.setdefault((self.framework_id, container_id), {})
         self.files[wire.BEGUN] = self.agent.survivors.boot_id.encode()
         self.submitter.workers[self.executor_id] = self
+        boot_id = self.agent.survivors.boot_id
+        self.address = wire.LaneAddress("tcp://worker:1", self.executor_id, boot_id, reader_secret="none")
 
     def on_registered(self) -> None:
         if self.submitter.announces:
@@ -286,10 +312,23 @@ class SimWorker(Executor):
         if call.is_lane_task:
             self.lane_tasks[task.task_id] = SimRunner(self, task.task_id)
             self.update(task.task_id, TaskState.RUNNING)
+        elif call.holders:
+            self.values.gather(task.task_id, call, partial(self._begin, task.task_id, call))
         else:
-            self.files[wire.BEGUN] += wire.begun_line(task.task_id)
-            result, took_us = self.submitter.start(call.arguments)
-            self.after(took_us, partial(self.end, task.task_id, TaskState.FINISHED, self.pack(task.task_id, result)))
+            self._begin(task.task_id, call)
+
+    def _begin(self, task_id: str, call: wire.CallData) -> None:
+        self.files[wire.BEGUN] += wire.begun_line(task_id)
+        result, took_us = self.submitter.start(call.arguments, is_recomputed=task_id.startswith("call--"))
+        inputs = self.values.read_inputs(call)
+        if call.keeping is not None:
+            self.after(took_us, partial(self.post, partial(self._keep, task_id, call, inputs)))
+        else:
+            self.after(took_us, partial(self.end, task_id, TaskState.FINISHED, self.pack(task_id, result)))
+
+    def _keep(self, task_id: str, call: wire.CallData, inputs: bytes) -> None:
+        if task_id in self.tasks:
+            self.update(task_id, TaskState.FINISHED, "", self.values.keep(call, inputs))
 
     def pack(self, name: str, result: bytes) -> bytes:
         """Return a short result itself. Write a large one to the file `name`, and return the note about that file."""
@@ -302,6 +341,7 @@ class SimWorker(Executor):
     def on_kill(self, task_id: TaskId, grace_s: float) -> None:
         if runner := self.lane_tasks.get(task_id):
             self.send(runner.receiver.drain())
+        self.values.cancel(task_id)
         self.after(round(grace_s * 1e6), partial(self.end, task_id, TaskState.KILLED, wire.ENDED))
 
     def on_shutdown(self, grace_s: float) -> None:
@@ -310,15 +350,25 @@ class SimWorker(Executor):
 
     def on_message(self, data: bytes) -> None:
         if data == wire.ADDRESS:
-            self.message(data + encode(wire.LaneAddress("tcp://worker:1", boot_id=self.agent.survivors.boot_id)))
+            self.message(data + encode(self.address))
+        elif data[:1] == wire.PARTS:
+            self.values.on_answer(data[1:])
         elif data == wire.RETIRE:
+            self.values.retire()
             self.stop()
         elif data[:1] == wire.RELAYED and (reply := self._answer(data[1:])):
             self.message(wire.RELAYED + encode(reply))
 
     def on_posted(self, value: Any) -> None:
-        if value[0] in self.tasks:
+        if isinstance(value, PeerFrame):
+            self.values.on_answer(value)
+        elif callable(value):
+            value()
+        elif value[0] in self.tasks:
             self.update(*value)
+
+    def on_timer(self, name: str) -> None:
+        self.values.advance()
 
     def on_frame(self, frame: bytes) -> None:
         if self.host.up and (reply := self._answer(frame)):

@@ -640,6 +640,22 @@ OF_INTERFACES = (
         new="call.evictions + 1 < self.retries",
     ),
     Bug(
+        "recomputed-value-is-not-compared",
+        "jobs",
+        "A lost value that comes out differently the second time is passed on as if it were the first.",
+        "features.calls.values",
+        old="zlib.crc32(data) if self.is_checked else 0",
+        new="0",
+    ),
+    Bug(
+        "drain-takes-kept-values",
+        "jobs",
+        "A drained worker exits before another worker has its kept values.",
+        "features.calls.shell.workers",
+        old="RETIRE_TICKS and is_needed(worker)",
+        new="RETIRE_TICKS and is_needed(worker) and not worker.is_leaving",
+    ),
+    Bug(
         "update-drops-offer-constraints",
         "jobs",
         "After UPDATE_FRAMEWORK, a framework is offered hosts that it has excluded.",

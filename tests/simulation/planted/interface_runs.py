@@ -22,6 +22,8 @@ WITNESSES = {
     "cron-ignores-rerun": Witness("cron", 0, "schedules-are-kept"),
     "started-call-is-taken-back": Witness("calls", 101, "functions-run-once"),
     "call-loses-a-retry": Witness("calls", 239, "futures-are-true"),
+    "recomputed-value-is-not-compared": Witness("calls", 0, "kept-values-are-true"),
+    "drain-takes-kept-values": Witness("calls", 0, "kept-values-stay"),
     "update-drops-offer-constraints": Witness("mesos-api", 197, "mesos-events-are-true"),
 }
 FURTHER_SEEDS = 60

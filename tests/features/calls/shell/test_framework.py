@@ -127,6 +127,9 @@ class Bench:
         assert number not in self.settled
         self.settled[number] = (b"".join(result), error)
 
+    def settle_with(self, number: int, value: object, error: BaseException | None) -> None:
+        raise NotImplementedError
+
     def tell(self, text: str) -> None:
         self.told.append(text)
 

@@ -12,7 +12,7 @@ import pytest
 import zmq
 
 from mesos_actor.transport import lane
-from mesos_actor.transport.lane import MAX_CONNECTIONS, PART_BYTES, LaneDialer, LaneListener
+from mesos_actor.transport.lane import MAX_CONNECTIONS, PART_BYTES, LaneDialer, LaneListener, ReadableLaneListener
 
 pytestmark = pytest.mark.zmq
 LIMIT_S = 120
@@ -41,6 +41,30 @@ def test_only_the_client_is_admitted() -> None:
             assert await asyncio.wait_for(frames.get(), LIMIT_S) == b"result"
 
     asyncio.run(main())
+
+
+def test_a_reader_can_only_read_and_never_gets_the_clients_frames() -> None:
+    async def main() -> None:
+        at_worker, at_client, at_reader = (asyncio.Queue[bytes]() for _ in range(3))
+        with (
+            closing(LaneDialer(1_000)) as client,
+            closing(LaneDialer(1_000)) as reader,
+            closing(
+                ReadableLaneListener("127.0.0.1", [0], client.key, 1_000, at_worker.put_nowait, bytes.upper)
+            ) as worker,
+        ):
+            client.dial("w", worker.endpoint, worker.key, at_client.put_nowait)
+            client.send("w", b"call")
+            assert await at_worker.get() == b"call"
+
+            reader.dial("w", worker.endpoint, worker.key, at_reader.put_nowait, worker.reader_secret)
+            reader.send("w", b"part")
+            assert await at_reader.get() == b"PART"
+            worker.send(b"result")
+            assert await at_client.get() == b"result"
+            assert at_worker.empty()
+
+    asyncio.run(asyncio.wait_for(main(), LIMIT_S))
 
 
 def test_connections_without_a_key_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,10 +20,10 @@ WITNESSES = {
     "no-requeue-is-ignored": Witness("slurm", 89, "slurm-requeues-have-causes"),
     "cron-catches-up-after-resume": Witness("cron", 137, "schedules-are-kept"),
     "cron-ignores-rerun": Witness("cron", 0, "schedules-are-kept"),
-    "started-call-is-taken-back": Witness("calls", 101, "functions-run-once"),
+    "started-call-is-taken-back": Witness("calls", 104, "functions-run-once"),
     "call-loses-a-retry": Witness("calls", 239, "futures-are-true"),
-    "recomputed-value-is-not-compared": Witness("calls", 0, "kept-values-are-true"),
-    "drain-takes-kept-values": Witness("calls", 0, "kept-values-stay"),
+    "recomputed-value-is-not-compared": Witness("calls", 1, "kept-values-are-true"),
+    "drain-takes-kept-values": Witness("calls", 1, "kept-values-stay"),
     "update-drops-offer-constraints": Witness("mesos-api", 197, "mesos-events-are-true"),
 }
 FURTHER_SEEDS = 60

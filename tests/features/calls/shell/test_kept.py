@@ -95,7 +95,7 @@ def test_a_drain_moves_the_values_although_all_other_cpus_are_busy() -> None:
     values.append(world.keep(*values))
     (holder,) = world.holders()
     drain(world.sim, world.sim.agents.index(holder.agent))
-    world.sim.run(0.1)
+    world.sim.until(lambda: bool(world.sim.leader.cluster.vacating))
     world.submit(1, took_us=30 * SECOND_US)
 
     world.sim.run(10)

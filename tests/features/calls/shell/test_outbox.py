@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.features.calls.shell import outbox
 from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.handles import ClusterHandle
 from mesos_actor.features.calls.shell.outbox import OUTBOX, own_boot_id, unfinished_name
@@ -169,3 +170,42 @@ def test_an_array_is_mapped_and_each_call_may_change_its_own(tmp_path: Path, exp
     assert Path("/proc/self/maps").read_text().count(str(tmp_path)) == 2
     del changed, kept
     assert str(tmp_path) not in Path("/proc/self/maps").read_text()
+
+
+@pytest.mark.parametrize("owner", ["own", "other", "link"])
+def test_a_snapshot_becomes_the_file_only_of_this_users_own_worker(
+    owner: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if owner == "other" and os.geteuid():
+        pytest.skip("not applicable: only root can write into another user's directory")
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setattr(outbox, "has_ample_space", lambda *_: True)
+    table = outbox.BlockTable()
+    table.note_worker(own_boot_id())
+    data = bytearray(os.urandom(HUGE_BYTES))
+    block = table.intern(memoryview(data))
+    path, precious = tmp_path / unfinished_name(block.part), tmp_path / "precious"
+    precious.write_bytes(bytes(HUGE_BYTES))
+    if owner == "link":
+        path.symlink_to(precious)
+    else:
+        path.write_bytes(bytes(HUGE_BYTES))
+    if owner == "other":
+        os.chown(path, 12_345, -1)
+    before = path.lstat()
+
+    answer = table.answer(Read(block.part.digest, 1, 0, HUGE_BYTES, Place(own_boot_id(), bytes(tmp_path))))
+
+    assert answer == Written(block.part.digest, 1, 0 if owner == "link" else HUGE_BYTES)
+    assert path.read_bytes() == (bytes(HUGE_BYTES) if owner == "link" else data)
+    assert os.path.samestat(before, path.lstat()) == (owner != "own")
+
+
+def test_keyed_names_tell_values_apart_and_stay_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outbox, "KEYED_BYTES", 100)
+    values = [bytes(1_000), bytes(999) + b"1", bytes(1_001), bytes(1_000)]
+
+    digests = [outbox.BlockTable().intern(value).part.digest for value in values]
+
+    assert len(set(digests)) == 3
+    assert digests[0] == digests[-1]

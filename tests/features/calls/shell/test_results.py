@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.calls.shell import results
-from mesos_actor.features.calls.shell.results import RemoteTraceback, opened, raised
+from mesos_actor.features.calls.shell.results import RemoteTraceback, opened, raised, returned
+from mesos_actor.features.calls.shell.unpickling import HUGE_BYTES, map_file
 from mesos_actor.features.calls.shell.wire import WorkerSettings
 
 
@@ -115,3 +116,36 @@ def test_buffers_return_however_a_result_is_cut(
     assert value == contents
     assert error is None
     assert not value[0].readonly
+
+
+@pytest.mark.parametrize(("is_asked", "has_space"), [(True, True), (True, False), (False, True)])
+def test_a_result_is_mapped_only_if_the_submitter_can_and_the_disk_has_space(
+    is_asked: bool, has_space: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    numpy = pytest.importorskip("numpy")
+    monkeypatch.setattr(results, "has_ample_space", lambda *_: has_space)
+    arrays = [numpy.full(HUGE_BYTES + odd, ord("P"), "u1") for odd in (1, 2)]
+    path = tmp_path / "result"
+    returned(arrays, path, WorkerSettings((0, 0), 1, pads_results=is_asked))
+    with path.open("rb") as file:
+        mapped = map_file(file.fileno(), path.stat().st_size)
+
+    for pieces, is_file in (([mapped], True), ([path.read_bytes()], False)):
+        found, _ = opened(pieces)
+        assert all(map(numpy.array_equal, found, arrays))
+        assert all(array.flags.writeable and array.ctypes.data % 64 == 0 for array in found)
+        shared = [numpy.shares_memory(array, numpy.frombuffer(mapped, "u1")) for array in found]
+        assert shared == [is_asked and has_space and is_file] * 2
+
+
+@pytest.mark.parametrize("kind", ["table", "batch", "column", "array"])
+def test_a_slice_of_arrow_data_travels_alone(kind: str, tmp_path: Path) -> None:
+    arrow = pytest.importorskip("pyarrow")
+    table = arrow.table({"text": [str(n) for n in range(30_000)], "list": [[n, None] for n in range(30_000)]})
+    whole = {"table": table, "batch": table.to_batches()[0], "column": table["text"], "array": table["list"].chunk(0)}
+    rows = whole[kind].slice(20_001, 10)
+
+    result = returned(rows, tmp_path / "result", WorkerSettings((0, 0), 1))
+
+    assert len(result) < 2_000
+    assert opened([result])[0].equals(rows)

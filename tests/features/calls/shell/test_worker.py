@@ -22,6 +22,7 @@ import pytest
 from mesos_actor.actors.actor import Send, SetTimer, Stop
 from mesos_actor.actors.executor import ExecutorActor
 from mesos_actor.features.calls import inbox
+from mesos_actor.features.calls.inbox import Inbox
 from mesos_actor.features.calls.lane import Request
 from mesos_actor.features.calls.shell import outbox, store
 from mesos_actor.features.calls.shell.content import CallContent
@@ -29,6 +30,7 @@ from mesos_actor.features.calls.shell.eviction import sweep_values
 from mesos_actor.features.calls.shell.pickling import FunctionCache, pickled_initializer, put
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
+from mesos_actor.features.calls.shell.store import MemoryStore
 from mesos_actor.features.calls.shell.wire import (
     ENDED,
     FAILURE,
@@ -579,7 +581,8 @@ def test_multiprocessing_works_in_a_call(tmp_path: Path, method: str) -> None:
 def test_the_lane_tasks_of_a_silent_client_end_and_keep_their_journals(tmp_path: Path) -> None:
     async def serve() -> None:
         prepare(tmp_path)
-        lane = LaneServer(tmp_path, "127.0.0.1", WorkerSettings(PYTHON, 1, lane_key=LaneDialer(1).key))
+        settings = WorkerSettings(PYTHON, 1, lane_key=LaneDialer(1).key)
+        lane = LaneServer(tmp_path, "127.0.0.1", settings, Inbox(MemoryStore()))
         channel, *_ = lane.open("lane_task", lambda: None)
         os.set_blocking(channel, False)
         for _ in range(3):

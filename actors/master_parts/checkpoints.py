@@ -38,6 +38,7 @@ from ..inspection.queries import Candidate, View
 from ..leader_state.checkpoint_rules import Holding, choose_sources, find_missing, may_inherit, newest
 from ..leader_state.entries import AgentEntry
 from ..leader_state.term_tables import TermPart, TermTables
+from ..problems.checkpoints import lacks_host_for_checkpoints
 
 TIMER = "checkpoints"
 PASS_US = 100_000
@@ -121,6 +122,7 @@ class Checkpoints(TermPart):
 
         self._forget(agent.agent_id)
         self._heard[agent.agent_id] = _Heard(message, ctx.now_us)
+        agent.has_checkpoints = bool(message.parts)
         in_use = set(message.in_use)
         for part in message.parts:
             holding = Holding(agent.agent_id, part, part.version == LIVE and part.key in in_use)
@@ -217,10 +219,7 @@ class Checkpoints(TermPart):
 
     def query_hosts(self, view: View, _match: Mapping[str, str], _after: int) -> Iterator[Candidate]:
         """Yield a row with a `text` if a checkpoint could end with its host, since no other host would outlast that."""
-        away = (record for record in self.cluster.inactive_agents.values() if record.state != "gone")
-        hosts = [agent.info for agent in self.cluster.agents.values()] + [record.info for record in away]
-        has_end = any(host.ends_us for host in hosts) or any(pool.has_end for pool in view.possible_hosts())
-        if has_end and all(host.ephemeral for host in hosts):
+        if lacks_host_for_checkpoints(view):
             text = (
                 "the cluster has only ephemeral hosts, and a host that reaches its end time would take the only copy "
                 "of the checkpoint with it; save to shared storage instead, or ask an operator to add one permanent "

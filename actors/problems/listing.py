@@ -14,6 +14,7 @@ from ...protocol.messages.jobs import KIND_LABEL, PARENT_LABEL, WORKERS_LABEL
 from ..inspection.queries import Candidate, Sources, View, number_position, status_row
 from ..leader_state.entries import FrameworkEntry
 from .addresses import of_addresses
+from .checkpoints import of_checkpoints
 from .drivers import of_drivers
 from .failures import of_ignored_label, of_paused_timers, of_suspended_job
 from .hosts import of_agents
@@ -62,6 +63,7 @@ def problems(view: View) -> list[Problem]:
     found += of_drivers(view)
     found += of_slow_starts(view)
     found += of_idle_tasks(view)
+    found += of_checkpoints(view)
     if view.supply is not None:
         found += view.supply.problems(view.now_us)
     live = view.viewer.frameworks()

@@ -68,7 +68,7 @@ class SimValues:
         """Return a call's kept arguments. Invariant: each has the bytes that it had at first."""
         parts = call.manifest.of_handles if call.manifest else ()
         for part in parts:
-            if self.store.contents.get(part) != self._program.first_values[part]:
+            if bytes(self.store.contents.get(part, b"")) != self._program.first_values[part]:
                 self._program.fail("kept-values-are-true", f"{self._worker.executor_id} has read another value")
         return b"".join(self._program.first_values[part][:16] for part in parts)
 

@@ -329,3 +329,17 @@ def test_checkpoints_need_a_host_that_outlasts_those_with_an_end_time(
     add_ephemeral(sim, ends_in_s)
 
     assert ["one permanent agent" in row["text"] for row in rows(sim, HOSTS_QUERY)] == [True] * is_refused
+
+
+def test_status_warns_of_checkpoints_that_no_host_could_take() -> None:
+    sim = cluster(0)
+    batch(sim, 1, run_s=9999, checkpoint="out")
+    add_ephemeral(sim, ends_in_s=900)
+    sim.until(lambda: len(sim.ledger()) == 1)
+    sim.run(2)
+    assert "no permanent host" in problems(sim)["checkpoints-at-risk"]
+
+    sim.add_agent(RESOURCES)
+    sim.run(2)
+
+    assert "checkpoints-at-risk" not in problems(sim)

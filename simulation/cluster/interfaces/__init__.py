@@ -4,7 +4,6 @@
     slurm_user.py, slurm_promises.py          `sbatch`, `squeue`, `scancel` and `scontrol`
     cron_user.py                              the owner of a cron job
     call_user.py, call_workers.py             a program with a `ClusterExecutor`
-    kept_values.py                            the values that its calls leave on the workers
     mesos_user.py, gateway.py                 a framework of Mesos' HTTP API
 
 Each user remembers what it has asked for and what it was told, and compares that with what has really run. No user

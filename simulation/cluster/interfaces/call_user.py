@@ -9,8 +9,7 @@ from ....actors.actor import SECOND_US
 from ....features.calls.shell.framework import Closing
 from ..stage import Stage
 from ..workload import MakeCalls
-from .call_workers import LARGE_RESULT_BYTES, SimSubmitter
-from .kept_values import RANDOM
+from .call_workers import LARGE_RESULT_BYTES, RANDOM, SimSubmitter
 
 GAPS_US = (20_000, 300_000, 300_000, SECOND_US, 3 * SECOND_US, 8 * SECOND_US)
 CRASH_DELAYS_US = (500, 5_000, 100_000)

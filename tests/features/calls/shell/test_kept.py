@@ -1,4 +1,4 @@
-"""Kept values in a simulated cluster. kept_values.py checks each value that a call reads, and each worker's exit."""
+"""Kept values in a simulated cluster. call_workers.py checks each value that a call reads, and each worker's exit."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ import pytest
 
 from mesos_actor.features.calls.shell import kept
 from mesos_actor.features.calls.shell.framework import Closing
-from mesos_actor.simulation.cluster.interfaces.call_workers import SimWorker
-from mesos_actor.simulation.cluster.interfaces.kept_values import RANDOM
+from mesos_actor.simulation.cluster.interfaces.call_workers import RANDOM, SimWorker
 from tests.simulation.cluster.drain_scene import drain
 from tests.simulation.lane_world import LaneWorld
 

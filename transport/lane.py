@@ -220,8 +220,7 @@ class LaneListener:
 
     def _authenticate(self, parts: list[zmq.Frame]) -> None:
         version, request_id, _domain, _address, _identity, *credentials = (part.bytes for part in parts)
-        mechanism, key = credentials[0], b"".join(credentials[1:])
-        user = self._users.get(key) if mechanism == b"CURVE" else None
+        user = self._users.get(credentials[-1]) if credentials[:-1] == [b"CURVE"] else None
         self._handler.send(version, request_id, b"400" if user is None else b"200", b"", user or b"", b"")
 
 

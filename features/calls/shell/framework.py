@@ -561,7 +561,7 @@ class CallableFramework(BuiltInFramework):
                 break
             is_copy = call.content.is_copy
             worker, rest = self.workers.with_free_slot(offer.agent_id, free, is_copy)
-            share = rest.take(COPY_SHARE if is_copy else self.share) if worker is not None else None
+            share = rest.take(COPY_SHARE if is_copy else self.share)
             if worker is None or share is None:
                 break
             data = self.values.data_of(call)

@@ -318,7 +318,8 @@ class _Inputs:
 
     def watch(self, own: Future[Any]) -> None:
         """Begin to wait. `own` is the call's future."""
-        futures, self._futures = self._futures, ()
+        futures = self._futures
+        self._futures = ()
         own.add_done_callback(self._on_own_end)
         for position, future in enumerate(futures):
             future.add_done_callback(partial(self._on_input, position))

@@ -311,7 +311,8 @@ class KeptValues:
         lineage = self._recomputed.pop(number)
         if error:
             lineage.problem = error if error.startswith(LOST) else f"the value's call ran again, but {error}"
-        waiters, lineage.waiters = lineage.waiters or [], None
+        waiters = lineage.waiters or []
+        lineage.waiters = None
         for waiter in reversed(waiters):
             if call := self.blocked.pop(waiter, None):
                 self._scheduler.requeue(call)

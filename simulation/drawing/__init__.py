@@ -6,6 +6,7 @@
     guests.py       other people's frameworks, which declare no demand, beside a sweep
     scenes.py       a few such jobs on two hosts, with half of the features and several mishaps
     queues.py       a few jobs that contend for room, and nothing else: `mesos-actor sim --queues`
+    tiny_runs.py    a few plain jobs and one aimed fault; the search plays two of these after the trial of each seed
     file_details.py   the further keys of a scene's files, and the mistakes of their drafts
     marathon_apps.py  a scene's services that were imported from Marathon
     pulls.py        a sequel to some scenes: images that come slowly, late or never

@@ -11,7 +11,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -20,6 +20,7 @@ import msgspec
 from ...protocol.errors import InternalError, MesosActorError
 from ..cluster.cluster import BrokenPromise
 from ..drawing.queues import draw_queue_scene
+from ..drawing.tiny_runs import draw_tiny_runs
 from ..drawing.trials import draw_trial
 from .failure_report import first_difference, tell
 from .reach import Lines, record_lines
@@ -55,11 +56,11 @@ class Seen(msgspec.Struct):
     """The lines that the runs have reached, if those were recorded."""
 
     def add(self, run: TrialRun) -> None:
-        """Count one run."""
+        """Count what has happened in one run. `runs` counts seeds, so the caller raises that."""
         world = None if run.sim is None else run.sim.world
         sites = {site: [asked, taken, int(taken > 0)] for site, (asked, taken) in run.plan.sites.items()}
         events, virtual_us = (world.events, world.elapsed_us) if world else (0, 0)
-        self.join(Seen(1, events, virtual_us, run.plan.coverage(), sites))
+        self.join(Seen(0, events, virtual_us, run.plan.coverage(), sites))
 
     def join(self, other: Seen) -> None:
         """Merge the statistics of another process."""
@@ -80,9 +81,30 @@ class Seen(msgspec.Struct):
 def play_seed(seed: int, *, queues: bool = False, strict: bool = True) -> TrialRun:
     """Run the trial of a seed, or with `queues` its queue scene. Without `strict`, the run tolerates failures of the
     grade *slow*. Raises InternalError if what was drawn is refused."""
-    try:
+    with _naming_seed(seed, queues=queues, strict=strict):
         trial, plan = (draw_queue_scene(seed), None) if queues else draw_trial(seed)
         return play(msgspec.structs.replace(trial, tolerates_slowness=not strict), plan)
+
+
+def play_runs(seed: int, *, queues: bool = False, strict: bool = True) -> Iterator[TrialRun]:
+    """Yield the runs that the search makes for a seed: that of `play_seed`, and then the tiny runs, unless `queues`."""
+    yield play_seed(seed, queues=queues, strict=strict)
+    if queues:
+        return
+    with _naming_seed(seed, queues=queues, strict=strict):
+        for trial in draw_tiny_runs(seed):
+            yield play(msgspec.structs.replace(trial, tolerates_slowness=not strict))
+
+
+def first_failure(seed: int, *, queues: bool = False, strict: bool = True) -> TrialRun | None:
+    """Return the first of a seed's runs that fails; None if all pass."""
+    return next((run for run in play_runs(seed, queues=queues, strict=strict) if run.broken is not None), None)
+
+
+@contextmanager
+def _naming_seed(seed: int, *, queues: bool, strict: bool) -> Iterator[None]:
+    try:
+        yield
     except MesosActorError as error:
         again = command_for(seed, queues=queues, strict=strict)
         raise InternalError(f"seed {seed} cannot be played: {error}; repeat it with: {again}") from error
@@ -105,22 +127,25 @@ def play_seeds(
     seen = Seen()
     with record_lines(seen.lines) if with_lines else nullcontext():
         for seed in seeds:
+            seen.runs += 1
             try:
-                run = play_seed(seed, queues=queues, strict=strict)
+                _play_and_count(seed, seen, queues=queues, strict=strict)
             except Exception as error:
                 if not keep_going:
                     raise
-                seen.join(Seen(runs=1, failures={seed: f"the simulator has raised {error!r}"}))
-                continue
-
-            seen.add(run)
-            if run.broken is not None:
-                seen.failures[seed] = run.broken.text.partition("\n")[0]
-                if not keep_going:
-                    break
-            else:
-                seen.join(Seen(slowness={str(cause): {seed: text} for cause, text in run.slowness.items()}))
+                seen.failures[seed] = f"the simulator has raised {error!r}"
+            if seen.failures and not keep_going:
+                break
     return seen
+
+
+def _play_and_count(seed: int, seen: Seen, *, queues: bool, strict: bool) -> None:
+    for run in play_runs(seed, queues=queues, strict=strict):
+        seen.add(run)
+        if run.broken is not None:
+            seen.failures[seed] = run.broken.text.partition("\n")[0]
+            return
+        seen.join(Seen(slowness={str(cause): {seed: text} for cause, text in run.slowness.items()}))
 
 
 def search(
@@ -188,9 +213,8 @@ class FailingRun(msgspec.Struct):
 
 def as_drawn(seed: int, *, queues: bool = False, strict: bool = True) -> FailingRun:
     """Rerun a failing seed without shrinking. Raises InternalError if the failure does not recur."""
-    run = play_seed(seed, queues=queues, strict=strict)
-    broken = run.broken
-    if broken is None:
+    run = first_failure(seed, queues=queues, strict=strict)
+    if run is None or (broken := run.broken) is None:
         raise InternalError(f"seed {seed} failed before, and does not any more: the simulation is not deterministic")
     trial = run.recorded()
     again = play(trial).broken
@@ -232,8 +256,11 @@ def write_down(found: FailingRun, directory: Path = Path(DIRECTORY)) -> FailingR
 
 
 def digest_of(seed: int) -> str:
-    """Return a digest of a seed's whole run and its outcome."""
-    run = play_seed(seed)
+    """Return a digest of a seed's whole runs and their outcomes."""
+    return ", ".join(map(_digest, play_runs(seed)))
+
+
+def _digest(run: TrialRun) -> str:
     digest = run.sim.world.digest if run.sim is not None else ""
     return f"{digest} {run.broken.what if run.broken else 'well'}"
 
@@ -267,8 +294,8 @@ def _main(what: str, seeds: list[int]) -> None:
         if what == "digest":
             print(digest_of(seed))
         else:
-            run = play_seed(seed)
-            print("\n".join(run.sim.world.trace() if run.sim is not None else []))
+            for run in play_runs(seed):
+                print("\n".join(run.sim.world.trace() if run.sim is not None else []))
 
 
 def rate(seen: Seen, since_s: float) -> str:

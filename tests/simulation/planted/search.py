@@ -4,7 +4,8 @@
 
 Playing every seed for every bug would take hours. So each seed is played once with all bugs that are still missing, and
 only if that run fails, with halves of them (group testing). A bug is found when a seed fails with that bug alone,
-and passes without any. Bugs may hide each other, so the count can be too low, but never too high.
+and passes without any. Bugs may hide each other, so the count can be too low, but never too high. Each find is
+printed with the CPU time that the whole search has used until then.
 
 No run begins after 55 minutes of CPU, so two cores need at most half an hour. The exit status is 1 if less than nine in
 ten were found by then.
@@ -61,10 +62,11 @@ def play_here(seed: int, names: Sequence[str]) -> None:
     """Plant the bugs in this process, play the seed, and print what it has broken."""
     resource.setrlimit(resource.RLIMIT_CPU, (RUN_CPU_S, RUN_CPU_S))
     plant(*(PLANTABLE[name] for name in names))
-    from mesos_actor.simulation.runs.fuzzer import play_seed
+    from mesos_actor.simulation.runs.fuzzer import first_failure
 
-    if broken := play_seed(seed).broken:
-        print(broken.what)
+    run = first_failure(seed)
+    if run is not None and run.broken is not None:
+        print(run.broken.what)
 
 
 def play_in_new_process(seed: int, names: Sequence[str]) -> str:
@@ -130,7 +132,7 @@ class GroupSearch:
         broken = self._play(seed, [name])
         if broken and broken != NO_VERDICT:
             self.missing.discard(name)
-            print(f"{name:34} seed {seed:3}: {broken}", flush=True)
+            print(f"{name:34} seed {seed:3}, after {used_cpu_s():4.0f} s of CPU: {broken}", flush=True)
         return bool(broken)
 
 

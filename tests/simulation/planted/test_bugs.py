@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import multiprocessing
+import re
 import subprocess
 import sys
 from concurrent.futures import ProcessPoolExecutor
@@ -41,7 +42,7 @@ def test_the_search_plants_a_bug_and_finds_it() -> None:
 
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
 
-    assert "order-holds" in done.stdout
+    assert re.search(r"^eviction-costs-a-retry +seed +\d+, after +[1-9]\d* s of CPU: order-holds$", done.stdout, re.M)
     assert done.stdout.splitlines()[-1].startswith("1 of 1 planted bugs were found")
 
 

@@ -21,6 +21,7 @@ _KNOWN_PROCESSORS = ("x86_64", "aarch64", "riscv64", "loongarch64")
 """All but the first have the generic table."""
 _FIRST_COMMON_CALL = 424
 
+SYNC_FILE_RANGE_WAIT_BEFORE = 1
 SYNC_FILE_RANGE_WRITE = 2
 SYS_PIVOT_ROOT = 155 if _X86 else 41
 SYS_CAPSET = 126 if _X86 else 91
@@ -131,6 +132,12 @@ def begin_writeback(descriptor: int) -> None:
     """Start to write a file's changes to its disk, without waiting. A later fsync(2) reports any failure."""
     whole_file = ctypes.c_int64(0)
     _libc.sync_file_range(descriptor, whole_file, whole_file, SYNC_FILE_RANGE_WRITE)
+
+
+def check_writeback(descriptor: int) -> None:
+    """Wait for a file's writes that have begun. Raises OSError if one has failed that nobody was told of."""
+    whole_file = ctypes.c_int64(0)
+    _checked(_libc.sync_file_range(descriptor, whole_file, whole_file, SYNC_FILE_RANGE_WAIT_BEFORE))
 
 
 def sync_file_system(descriptor: int) -> None:

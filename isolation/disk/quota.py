@@ -36,7 +36,7 @@ _SET_XATTR = 0x401C5820
 _FSXATTR = struct.Struct("=5I8x")
 """struct fsxattr: flags, two sizes, project, one size more."""
 _INHERIT = 0x200
-_XFS_MAGIC = 0x58465342
+XFS_MAGIC = 0x58465342
 _STATFS_LONGS = 32
 """More than struct statfs has. Its first field is the file system's type."""
 _LIBC = ctypes.CDLL(None, use_errno=True)
@@ -103,7 +103,8 @@ def why_no_quotas(path: Path) -> str:
     return ""
 
 
-def _magic_of(path: Path) -> int:
+def magic_of(path: Path) -> int:
+    """Return the number by which statfs(2) names the type of the file system. Raises OSError."""
     found = (ctypes.c_long * _STATFS_LONGS)()
     if _LIBC.statfs(os.fsencode(path), found):
         code = ctypes.get_errno()
@@ -114,7 +115,7 @@ def _magic_of(path: Path) -> int:
 def allocates_ahead(path: Path) -> bool:
     """Whether `path` is on an XFS that gives a growing file up to twice its size, which counts as used for minutes.
     Raises OSError."""
-    if _magic_of(path) != _XFS_MAGIC:
+    if magic_of(path) != XFS_MAGIC:
         return False
     device = path.stat().st_dev
     mounts = (line.split() for line in Path("/proc/self/mountinfo").read_text(errors="replace").splitlines())

@@ -38,12 +38,26 @@ from .usage import DiskUsage, Look, LoopSchedule, Round, ScanTarget, Schedule
 RESERVE_AGAIN_S = 60.0
 """Interval between attempts to refill the reserve."""
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((MeasureSandboxes, LookAtDisk), Sender.PORT)
+_witnesses: dict[int, int] = {}
+"""Device -> a descriptor that hears of every failed write there since `keep_write_errors`."""
+
+
+def keep_write_errors(directory: Path) -> None:
+    """Call this before a syncfs whose error is ignored, so that `sync_file_system` still raises that error. Linux does
+    not repeat it for a descriptor that is opened later. Raises OSError."""
+    device = directory.stat().st_dev
+    if device not in _witnesses:
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        if _witnesses.setdefault(device, descriptor) != descriptor:  # another thread was first
+            os.close(descriptor)
 
 
 def sync_file_system(path: Path) -> None:
     """Call syncfs(2) once instead of waiting for an fsync of thousands of files. Raises OSError."""
     with closed_after(os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)) as descriptor:
         syscalls.sync_file_system(descriptor)
+    if (witness := _witnesses.get(path.stat().st_dev)) is not None:
+        syscalls.sync_file_system(witness)
 
 
 def space_of(path: Path) -> Space:

@@ -3,6 +3,7 @@
 Each file is synced by itself, because syncfs(2) would also wait for all that the neighbours have written. The writes of
 many files are begun together, and tasks that end together have a thread each. So they share the commits of the file
 system's journal, and no task waits behind another's large file. Only the short tasks of a job's queues share a thread.
+They also share one syncfs, while the host has so little to write that no neighbour can delay them much.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import stat
 import time
 from collections.abc import Collection, Generator, Mapping, Sequence
@@ -30,12 +32,17 @@ from ..output.files import STREAMS, is_empty
 from ..pipeline.paths import TEMPORARY, sandbox_of
 from ..pipeline.threads import Threads
 from ..pipeline.volumes import directory_of
-from .space import sync_file_system
+from .quota import XFS_MAGIC, magic_of
+from .space import keep_write_errors, sync_file_system
 
 ACCEPTS: Mapping[type[Message], Sender] = {SyncFiles: Sender.PORT, SyncOutput: Sender.PORT}
 THREADS_PER_JOB = 32
 MAX_SHARING = 32
 """The requests that share one sync."""
+MIN_TOGETHER = 3
+"""From so many sandboxes on, one syncfs costs less than the fsyncs of their files."""
+MAX_UNWRITTEN_KIB = 16 << 10
+"""If the whole host has more to write, short tasks do not use syncfs."""
 MAX_OPEN_FILES = 64
 """The files of one request whose writes are begun before the first is waited for."""
 MAX_DEPTH = 50
@@ -54,12 +61,57 @@ _VANISHED = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO)
 """Another task that shares the directory has just removed or replaced an entry."""
 _NOT_WALKABLE = (errno.EACCES, errno.EPERM, errno.EMFILE, errno.ENFILE, errno.EAGAIN, errno.E2BIG)
 """A tree cannot be synced file by file, but nothing is wrong with the disk."""
+_THOROUGH_SYNCFS = (0xEF53, XFS_MAGIC)
+"""On ext4 and XFS, syncfs is as safe as fsync. On FUSE, for example, it does not reach the server."""
+_HONEST_SYNCFS_LINUX = (5, 17)
+"""Before this release, syncfs hides a failed commit of the journal."""
+
+
+def _is_syncfs_safe(path: Path) -> bool:
+    """Raises OSError."""
+    linux = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
+    return linux >= _HONEST_SYNCFS_LINUX and magic_of(path) in _THOROUGH_SYNCFS
+
+
+def _unwritten_kib() -> int:
+    """Raises OSError, and ValueError if the kernel does not tell."""
+    words = Path("/proc/meminfo").read_bytes().split()
+    return sum(int(words[words.index(name) + 1]) for name in (b"Dirty:", b"Writeback:"))
+
+
+def _device_for_syncfs(directory: Path) -> int | None:
+    """Return the device of `directory` if a syncfs of it is safe, and quick just now."""
+    with contextlib.suppress(OSError, ValueError):  # fsync is always right
+        if _is_syncfs_safe(directory) and _unwritten_kib() <= MAX_UNWRITTEN_KIB:
+            keep_write_errors(directory)
+            return directory.stat().st_dev
+    return None
+
+
+def _sync_together(descriptors: Sequence[int]) -> bool:
+    """Sync files with one syncfs. Returns False if each still needs its fsync. Raises OSError if one is not on disk."""
+    try:
+        syscalls.sync_file_system(descriptors[0])
+    except OSError:
+        return False  # the failed write may be a neighbour's
+
+    # syncfs tells only its first caller of a failed write, but each file remembers its own.
+    for descriptor in descriptors:
+        syscalls.check_writeback(descriptor)
+    # Some kernels' syncfs succeeds on a file system that was shut down. Without a journal, it also leaves its last
+    # writes in the disk's cache.
+    os.fsync(descriptors[-1])
+    return True
 
 
 class _TreeSync:
-    """Syncs the files and directories below one directory, without following links or entering other mounts."""
+    """Syncs the files and directories below one directory, without following links or entering other mounts.
 
-    def __init__(self) -> None:
+    The files of the device `together` share a syncfs.
+    """
+
+    def __init__(self, together: int | None = None) -> None:
+        self._together = together
         self._changed_since_s = 0.0
         self._open: list[int] = []
         self._count = 0
@@ -94,7 +146,7 @@ class _TreeSync:
                 self.add_tree(inner, depth + 1)
         elif stat.S_ISREG(found.st_mode) and found.st_ctime >= self._changed_since_s:
             descriptor = open_inside(directory, entry.name, _OPEN)
-            if found.st_size:
+            if found.st_size and found.st_dev != self._together:
                 syscalls.begin_writeback(descriptor)
             self.add(descriptor)
 
@@ -113,6 +165,8 @@ class _TreeSync:
 
     def wait(self) -> None:
         """Return when all that was added is on disk."""
+        if self._can_share() and _sync_together(self._open):
+            self.close()
         for descriptor in self._open:
             try:
                 os.fsync(descriptor)
@@ -121,17 +175,22 @@ class _TreeSync:
                     raise
         self.close()
 
+    def _can_share(self) -> bool:
+        if self._together is None:
+            return False
+        return {os.fstat(descriptor).st_dev for descriptor in self._open} == {self._together}
+
     def close(self) -> None:
         while self._open:
             os.close(self._open.pop())
 
 
 @contextlib.contextmanager
-def _syncing(above: Path) -> Generator[_TreeSync]:
+def _syncing(above: Path, together: int | None = None) -> Generator[_TreeSync]:
     """After the block, all that it adds is on disk. If a tree cannot be walked, the block is left, and the whole file
     system of `above` is synced. Raises OSError."""
     try:
-        with contextlib.closing(_TreeSync()) as tree:
+        with contextlib.closing(_TreeSync(together)) as tree:
             yield tree
             tree.wait()
     except OSError as error:
@@ -153,7 +212,8 @@ def sync_tree(top: Path, changed_since_s: float, parents: int = 0) -> None:
 def _sync_sandboxes(changed_since_s: Mapping[Path, float], parents: int) -> list[Path]:
     """Like `sync_tree`, for sandboxes of one job. Returns those that exist: an empty sandbox is removed at once."""
     found = list(changed_since_s)
-    with _syncing(found[0].parent) as tree:
+    job = found[0].parent
+    with _syncing(job, _device_for_syncfs(job.parent) if len(found) >= MIN_TOGETHER else None) as tree:
         for sandbox, since_s in changed_since_s.items():
             # An empty stream is no more than an entry of the directory.
             silent = [stream for stream in STREAMS if is_empty(str(sandbox), stream)]

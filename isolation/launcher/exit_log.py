@@ -359,6 +359,9 @@ def _id_of(data: bytes, mark: Mark | None) -> bytes:
 
 SYNC_AFTER_S = 0.05
 """How long an exit may stay unsynced while waiting for the agent to acknowledge it."""
+SYNC_SUCCESS_AFTER_S = 0.25
+"""The same for a success, which the agent acknowledges only when the task's files are on disk. After a power cut its
+record proves no success, but shows that the command has run."""
 LOOK_AGAIN_S = 0.01
 """The interval at which the end of a sync is looked for."""
 COMPACT_RETRY_S = 10.0
@@ -394,14 +397,14 @@ class LogSync:
         self._write = write
         self._log = log
         self._say = say
-        #: Exits that are neither synced nor acknowledged, oldest first: container id -> when to sync.
+        #: Exits that are neither synced nor acknowledged: container id -> when to sync.
         self._unsynced: dict[str, float] = {}
         self._job: _ThreadWork | None = None
         self._compact_after_s = 0.0
 
-    def exited(self, container_id: str) -> None:
+    def exited(self, container_id: str, *, is_success: bool) -> None:
         """Note that the container's exit was added to the log."""
-        self._unsynced[container_id] = time.monotonic() + SYNC_AFTER_S
+        self._unsynced[container_id] = time.monotonic() + (SYNC_SUCCESS_AFTER_S if is_success else SYNC_AFTER_S)
 
     def acknowledged(self, container_id: str) -> None:
         """Note that the container's exit needs no sync."""
@@ -411,7 +414,7 @@ class LogSync:
         """When `on_time` is due, on the monotonic clock."""
         if self._job is not None:
             return time.monotonic() + LOOK_AGAIN_S
-        return next(iter(self._unsynced.values()), None)
+        return min(self._unsynced.values(), default=None)
 
     def on_time(self, now_s: float, live_records: Iterable[list[Any]] | None = None) -> None:
         """Record the result of a job that has ended, and begin one that is due. `live_records` asks for a compaction
@@ -420,7 +423,7 @@ class LogSync:
             self._end_job(self._job)
         if self._job is None and live_records is not None and now_s >= self._compact_after_s and self._write():
             self._begin_compaction(live_records)
-        if self._job is None and self._unsynced and next(iter(self._unsynced.values())) <= now_s:
+        if self._job is None and self._unsynced and min(self._unsynced.values()) <= now_s:
             self._begin_sync()
 
     def wait(self) -> None:

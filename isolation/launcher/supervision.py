@@ -429,7 +429,7 @@ class Watcher:
             self._fail(container.id, container.failure)
             return
         self._log.add(["exited", container.id, container.code, container.killed, container.text, *container.used])
-        self.sync.exited(container.id)
+        self.sync.exited(container.id, is_success=container.code == 0 and not container.killed)
         self.events.append(container.exit_event())
 
     def _find_strays(self) -> None:

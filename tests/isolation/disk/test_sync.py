@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import fcntl
 import os
+import shutil
+import struct
 import subprocess
 import threading
 from collections.abc import Generator, Iterator
@@ -13,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.isolation.disk import sync
+from mesos_actor.isolation.disk import space, sync
 from mesos_actor.isolation.empty_sandboxes import find_tombstone, remove_empty
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
@@ -27,6 +30,7 @@ from tests.patience import PATIENCE_S
 JOB = FrameworkId("job")
 TASK = ContainerId("task")
 VOLUME = VolumeDirectory("ads", "data", "1")
+FIBMAP = 1
 DATA = bytes(range(256)) * 100
 
 
@@ -188,17 +192,101 @@ def short_tasks(work_dir: Path, count: int) -> list[SyncFiles]:
     ]
 
 
+def pretend_unwritten(patch: pytest.MonkeyPatch, size_kib: int) -> None:
+    """Other tests write to this host's disks too."""
+    patch.setattr(sync, "_unwritten_kib", lambda: size_kib)
+
+
+@pytest.fixture
+def quiet_host(disk: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Short tasks on `disk` share a syncfs."""
+    if not sync._is_syncfs_safe(disk):
+        pytest.skip("this kernel's syncfs hides errors")
+    witnesses: dict[int, int] = {}
+    monkeypatch.setattr(space, "_witnesses", witnesses)
+    pretend_unwritten(monkeypatch, 0)
+    yield
+    for descriptor in witnesses.values():
+        os.close(descriptor)
+
+
 @pytest.mark.slow
-def test_tasks_that_share_a_sync_outlive_a_power_cut(disk: Path) -> None:
+def test_tasks_that_share_a_sync_outlive_a_power_cut_and_wait_for_no_busy_neighbour(
+    disk: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pretend_unwritten(monkeypatch, sync.MAX_UNWRITTEN_KIB + 1)
+    write(disk / "sandboxes/job/neighbour/checkpoint")
     empty = SyncFiles(99, JOB, TASK, wait_us=3_600_000_000)
 
     assert first_answer(disk, empty, *short_tasks(disk, 10)) == FilesSynced(99, TASK)
     assert whole_after_power_cut(disk) == {f"sandboxes/job/t{number}/out" for number in range(10)}
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("quiet_host")
+def test_on_a_quiet_host_short_tasks_outlive_a_power_cut_without_an_fsync_each(
+    disk: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fsyncs: list[int] = []
+    monkeypatch.setattr(os, "fsync", fsyncs.append)
+    empty = SyncFiles(99, JOB, TASK, wait_us=3_600_000_000)
+
+    assert first_answer(disk, empty, *short_tasks(disk, 10)) == FilesSynced(99, TASK)
+    assert whole_after_power_cut(disk) == {f"sandboxes/job/t{number}/out" for number in range(10)}
+    assert len(fsyncs) == 1
+
+
+@contextlib.contextmanager
+def disk_with_a_bad_block(tmp_path: Path, victim: str) -> Generator[Path]:
+    """Yield a file system on which the next write to the file `victim` fails. Its block is a hole in a full tmpfs."""
+    memory = tmp_path / "memory"
+    memory.mkdir()
+    subprocess.run(("mount", "-t", "tmpfs", "-o", "size=40M", "none", memory), check=True)
+    try:
+        image = memory / "bad.img"
+        subprocess.run(("/sbin/mkfs.ext4", "-q", "-b4096", image, "32M"), check=True, capture_output=True)
+        with mounted(image) as top:
+            write(top / victim)
+            with (top / victim).open("rb") as file:
+                os.fsync(file.fileno())
+                (block,) = struct.unpack("i", fcntl.ioctl(file, FIBMAP, struct.pack("i", 0)))
+            subprocess.run(("fallocate", "--length", "32M", image), check=True)
+            subprocess.run(("fallocate", "--punch-hole", f"--offset={block * 4096}", "-l4096", image), check=True)
+            subprocess.run(("fallocate", "--length", str(shutil.disk_usage(memory).free), memory / "rest"), check=True)
+            with (top / victim).open("r+b") as file:
+                file.write(b"lost")
+            yield top
+    finally:
+        subprocess.run(("umount", "--lazy", memory), check=True)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("quiet_host")
+@pytest.mark.parametrize("is_told_to_another", [False, True])
+def test_a_short_tasks_failed_write_is_reported(tmp_path: Path, is_told_to_another: bool) -> None:
+    with disk_with_a_bad_block(tmp_path, "sandboxes/job/t1/result") as top:
+        if is_told_to_another:
+            with pytest.raises(OSError):
+                space.sync_file_system(top)
+
+        answer = first_answer(top, *short_tasks(top, 5))
+
+    assert isinstance(answer, FilesSynced) and "Errno" in answer.error
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("quiet_host")
+def test_a_neighbours_failed_write_fails_no_short_task_and_is_kept_for_the_neighbour(tmp_path: Path) -> None:
+    with disk_with_a_bad_block(tmp_path, "images/layer") as top:
+        assert first_answer(top, *short_tasks(top, 5)) == FilesSynced(0, ContainerId("t0"))
+        with pytest.raises(OSError):
+            space.sync_file_system(top / "images")
+
+
 def test_short_tasks_share_one_thread_and_the_syncs_of_their_parents(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    pretend_unwritten(monkeypatch, sync.MAX_UNWRITTEN_KIB + 1)
     threads: list[int] = []
     monkeypatch.setattr(os, "fsync", lambda _: threads.append(threading.get_ident()))
 

@@ -20,6 +20,7 @@ from mesos_actor.isolation.launcher.container import Container, replay
 from mesos_actor.isolation.launcher.exit_log import (
     HEAD_BYTES,
     SYNC_AFTER_S,
+    SYNC_SUCCESS_AFTER_S,
     ExitLog,
     LogDamaged,
     frame,
@@ -91,6 +92,15 @@ def test_the_log_is_synced_only_for_an_exit_that_is_old_and_unacknowledged(bench
     bench.synced_bytes()
     assert bench.syncs == 1
     assert bench.watcher.next_time() is None
+
+
+def test_a_success_is_synced_later_and_delays_no_other_exit(bench: Bench) -> None:
+    bench.watcher.sync.exited("success", is_success=True)
+    assert bench.watcher.next_time() == bench.now_s + SYNC_SUCCESS_AFTER_S
+
+    size_bytes = bench.end("killed")
+    bench.watcher.on_time()
+    assert bench.synced_bytes() == size_bytes
 
 
 def test_exits_during_a_sync_are_reported_and_get_the_next_one(bench: Bench) -> None:

@@ -7,11 +7,12 @@ from mesos_actor.isolation.launcher.launcher import BATCH_DELAY_S, QUEUE_DELAY_S
 
 NOW_S = 100.0
 A_STARTED, A_EXITED, B_STARTED = {"k": "started", "id": "a"}, {"k": "exited", "id": "a"}, {"k": "started", "id": "b"}
+C_STARTED, D_STARTED = {"k": "started", "id": "c"}, {"k": "started", "id": "d"}
 EVENTS = [A_STARTED, B_STARTED, A_EXITED]
 
 
 def containers(ended: str) -> dict[str, Container]:
-    made = {name: Container(name, "") for name in "ab"}
+    made = {name: Container(name, "") for name in "abcd"}
     for name, container in made.items():
         container.started_s, container.ended = NOW_S, name in ended
     return made
@@ -30,12 +31,20 @@ def test_nothing_waits_once_all_have_exited() -> None:
     assert ReportDelay().split(EVENTS, containers("ab"), NOW_S, 0) == (EVENTS, [])
 
 
-def test_an_exit_waits_briefly_for_another_container() -> None:
-    delay = ReportDelay()
+def test_an_exit_does_not_wait_for_a_few_other_containers() -> None:
+    events = [*EVENTS, C_STARTED]
 
-    assert delay.split(EVENTS, containers("a"), NOW_S, 0) == ([], EVENTS)
+    assert ReportDelay().split(events, containers("a"), NOW_S, 0) == ([A_STARTED, A_EXITED], [B_STARTED, C_STARTED])
+
+
+def test_an_exit_waits_briefly_for_three_other_containers() -> None:
+    delay = ReportDelay()
+    events = [*EVENTS, C_STARTED, D_STARTED]
+
+    assert delay.split(events, containers("a"), NOW_S, 0) == ([], events)
     assert delay.until_s == NOW_S + BATCH_DELAY_S
-    assert delay.split(EVENTS, containers("a"), NOW_S + BATCH_DELAY_S, 0) == ([A_STARTED, A_EXITED], [B_STARTED])
+    due, waiting = delay.split(events, containers("a"), NOW_S + BATCH_DELAY_S, 0)
+    assert (due, waiting) == ([A_STARTED, A_EXITED], [B_STARTED, C_STARTED, D_STARTED])
     assert delay.until_s == NOW_S + START_DELAY_S
 
 
@@ -50,10 +59,3 @@ def test_an_exit_waits_behind_a_longer_queue_until_the_deadline() -> None:
     assert delay.split(EVENTS, containers("a"), NOW_S + START_DELAY_S, 2) == ([], EVENTS)
     assert delay.until_s == NOW_S + QUEUE_DELAY_S
     assert delay.split(EVENTS, containers("a"), NOW_S + QUEUE_DELAY_S, 2) == (EVENTS, [])
-
-
-def test_an_exit_waits_briefly_for_a_start_that_a_runner_has_not_told_yet() -> None:
-    delay = ReportDelay()
-
-    assert delay.split([A_EXITED], containers("a"), NOW_S, 0, is_starting=True) == ([], [A_EXITED])
-    assert delay.split([A_EXITED], containers("a"), NOW_S + BATCH_DELAY_S, 0, is_starting=True) == ([A_EXITED], [])

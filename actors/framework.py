@@ -43,7 +43,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol, Self, cast
 
 from ..protocol.durations import duration_ms
-from ..protocol.errors import ConfigError, InvalidInput
+from ..protocol.errors import InvalidInput
 from ..protocol.ids import (
     AgentId,
     ExecutorId,
@@ -52,11 +52,9 @@ from ..protocol.ids import (
     OperationId,
     Role,
     TaskId,
-    role_error,
 )
-from ..protocol.labels import PREEMPTIBLE_LABEL, PRIORITY_LABEL
 from ..protocol.messages.containers import FileData, PullImage, SampleJob
-from ..protocol.messages.hosts import HANDLES_DRAINS, InverseOffer
+from ..protocol.messages.hosts import InverseOffer
 from ..protocol.messages.jobs import SubmitJob
 from ..protocol.messages.scheduler import (
     EditTemplates,
@@ -87,12 +85,12 @@ from ..protocol.messages.values import (
     Uri,
     VolumeMount,
 )
-from ..protocol.priorities import REVOCABLE_LABEL, priority_error
 from ..protocol.resources.bundle import Resources
 from ..protocol.resources.operations import ResourceOperation
 from ..protocol.task_state import TaskState
 from .callback_names import check_callbacks, provide, provided
 from .callbacks import Callbacks
+from .framework_identity import FrameworkIdentity
 
 DEFAULT_REFUSE_S = 5.0
 """How long the rest of an accepted or declined offer is not offered again (Mesos: Filters.refuse_seconds)."""
@@ -586,41 +584,20 @@ class Framework(Callbacks):
 
 def info_of(framework: Framework) -> FrameworkInfo:
     """Build the FrameworkInfo from the attributes. Raises ConfigError for invalid ones."""
-    if isinstance(framework.roles, str) or not framework.roles:
-        raise ConfigError(f"roles: {framework.roles!r} is not a list of roles; write roles = ('name',)")
-
-    for role in framework.roles:
-        problem = role_error(role)
-        if problem:
-            raise ConfigError(f"roles: {problem}; choose another name")
-
-    if not 0 <= framework.failover_timeout_s <= 10 * 365 * 86_400:
-        raise ConfigError(f"failover_timeout_s: {framework.failover_timeout_s!r} is not a time from 0 to ten years")
-
-    problem = priority_error(framework.priority)
-    if problem:
-        raise ConfigError(problem)
-
-    # FrameworkInfo has no fields for these, so they travel as labels.
-    labels = {**framework.labels, **framework._executor_labels}  # noqa: SLF001 - hidden from authors only
-    if framework.handles_drains:
-        labels[HANDLES_DRAINS] = "true"
-    if framework.priority:
-        labels[PRIORITY_LABEL] = str(framework.priority)
-    if framework.preemptible:
-        labels[PREEMPTIBLE_LABEL] = "0"
-    if framework.takes_revocable:
-        labels[REVOCABLE_LABEL] = "true"
-
-    return FrameworkInfo(
+    identity = FrameworkIdentity(
         name=framework.name or type(framework).__name__,
+        roles=framework.roles,
+        labels={**framework.labels, **framework._executor_labels},  # noqa: SLF001 - hidden from authors only
+        priority=framework.priority,
+        preemptible=framework.preemptible,
+        takes_revocable=framework.takes_revocable,
+        failover_timeout_s=framework.failover_timeout_s,
+        handles_drains=framework.handles_drains,
         user=framework.user,
-        roles=tuple(Role(role) for role in framework.roles),
-        failover_timeout_ms=round(framework.failover_timeout_s * 1000),
         hostname=framework.hostname,
         webui_url=framework.webui_url,
-        labels=labels,
     )
+    return identity.info()
 
 
 def command_task(

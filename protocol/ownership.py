@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import hashlib
 import random
+from _blake2 import blake2b  # hashlib's, without loading OpenSSL
 
 from .ids import Principal
 
@@ -60,10 +60,10 @@ def is_joined_agent(principal: str) -> bool:
 
 def id_key(rng: random.Random) -> bytes:
     """A secret for `id_token`: a digest of the generator's whole state. Does not advance the generator."""
-    return hashlib.blake2b(repr(rng.getstate()).encode(), digest_size=KEY_BYTES).digest()
+    return blake2b(repr(rng.getstate()).encode(), digest_size=KEY_BYTES).digest()
 
 
 def id_token(key: bytes, number: int) -> str:
     """The unguessable part of an id: 10 hex digits of a keyed hash of `number`. (Raw generator output could be
     predicted from enough ids.)"""
-    return hashlib.blake2b(str(number).encode(), digest_size=TOKEN_BYTES, key=key).hexdigest()
+    return blake2b(str(number).encode(), digest_size=TOKEN_BYTES, key=key).hexdigest()

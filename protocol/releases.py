@@ -96,9 +96,10 @@ def _own_addition(value: msgspec.Struct) -> str:
 
 @lru_cache(maxsize=1_024)
 def _added_defaults(kind: type[msgspec.Struct], additions: frozenset[str]) -> dict[str, object]:
+    added = {name for name in kind.__struct_fields__ for base in kind.__mro__ if f"{base.__name__}.{name}" in additions}
     defaults = {}
-    for field in msgspec.structs.fields(kind):
-        if any(f"{base.__name__}.{field.name}" in additions for base in kind.__mro__):
+    for field in msgspec.structs.fields(kind) if added else ():  # `fields` evaluates all annotations, which is slow
+        if field.name in added:
             has_factory = field.default_factory is not msgspec.NODEFAULT
             defaults[field.name] = field.default_factory() if has_factory else field.default
     return defaults

@@ -7,9 +7,9 @@ admitted the key. Its `cluster.pub` and `agents.key` follow the leader's. Every 
 from __future__ import annotations
 
 import base64
-import hashlib
 import os
 import time
+from _blake2 import blake2b  # hashlib's, without loading OpenSSL
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -75,7 +75,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
 
     def __str__(self) -> str:
         data = msgspec.msgpack.encode(self)
-        checked = data + hashlib.blake2b(data, digest_size=_CHECK_BYTES).digest()
+        checked = data + blake2b(data, digest_size=_CHECK_BYTES).digest()
         return PREFIX + base64.b32encode(checked).decode().lower().rstrip("=")
 
     @property

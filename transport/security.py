@@ -20,10 +20,10 @@ store nothing for each executor to recognise it after a restart.
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import os
 import stat
 import struct
+from _blake2 import blake2b  # hashlib's, without loading OpenSSL
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -131,7 +131,7 @@ class Keys(msgspec.Struct, frozen=True):
         """The valid keys that encrypt tasks' secrets, the current one first. They do not reveal the cluster's key, so a
         master with its own key may have them. Raises SecurityError."""
         if self.master_secret is None:
-            digests = (hashlib.blake2b(key=secret, digest_size=_SEALING_KEY_BYTES) for secret in self.cluster_secrets)
+            digests = (blake2b(key=secret, digest_size=_SEALING_KEY_BYTES) for secret in self.cluster_secrets)
             return tuple(entry.digest() for entry in digests)
         from nacl.exceptions import CryptoError
         from nacl.public import PrivateKey, SealedBox
@@ -147,7 +147,7 @@ class Keys(msgspec.Struct, frozen=True):
     @property
     def fingerprint(self) -> str:
         """16 hex digits that identify the cluster's first key without revealing it."""
-        return hashlib.blake2b(self.first_public or self.server_public, digest_size=8).hexdigest()
+        return blake2b(self.first_public or self.server_public, digest_size=8).hexdigest()
 
 
 # -- making keys ----------------------------------------------------------------------------------------------------
@@ -328,7 +328,7 @@ def executor_keys(keys: Keys, container_id: ContainerId, seed: bytes = b"") -> K
 
 
 def _derived_secret(purpose: bytes, seed: bytes) -> bytes:
-    scalar = bytearray(hashlib.blake2b(purpose, key=seed, digest_size=32).digest())
+    scalar = bytearray(blake2b(purpose, key=seed, digest_size=32).digest())
     scalar[0] &= 248  # Curve25519's form of a secret (RFC 7748, section 5)
     scalar[31] = (scalar[31] & 127) | 64
     secret: bytes = z85.encode(bytes(scalar))

@@ -3,7 +3,7 @@
 import gc
 import sys
 
-from ..resident.front import hand_over
+from ..resident.front import SERVED, hand_over
 
 GC_AFTER = 100_000
 """New objects between two garbage collections. A start makes fewer, and nearly all of them stay in use."""
@@ -12,7 +12,34 @@ GC_AFTER = 100_000
 def main() -> None:
     """The entry point. Exits with a status of `Exit`."""
     hand_over("mesos-actor")
+    if sys.argv[1:] and sys.argv[1] in SERVED["mesos-actor"]:
+        import os
+
+        os._exit(run_to_the_end())
     run_here()
+
+
+def run_to_the_end() -> int:
+    """Run a command of `SERVED`, do what the interpreter does at its exit, and return the status for `os._exit`.
+
+    The objects are not taken apart: that takes a twentieth of a command's time, and copies the resident's shared pages.
+    """
+    import atexit
+    import threading
+
+    try:
+        run_here()
+        status = 0
+    except SystemExit as ended:
+        if not isinstance(ended.code, int):
+            raise
+        status = int(ended.code)
+
+    threading._shutdown()  # type: ignore[attr-defined]
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    return status
 
 
 def run_here() -> None:

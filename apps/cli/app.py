@@ -21,6 +21,7 @@ from .commands import COMMANDS, command_of
 from .exit_status import Exit, exit_on_error
 from .options import COMPLETE_VARIABLE, HAS_DASHES, Subcommands, with_connection_options
 from .output import fail, note
+from .plain_values import convert_plainly, skip_absent_help
 
 CLIENT_VARIABLES = {
     *("MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE", "MESOS_ACTOR_CONTEXT"),
@@ -50,7 +51,17 @@ class _LazyCommands(Mapping[str, Any]):
         return len(self._names)
 
 
-class _Program(TyperGroup):
+class _PlainHelp:
+    """A base of all commands. Typer makes their option --help only when it parses a line."""
+
+    def get_help_option(self, ctx: Any) -> Any:
+        typers: Any = super()
+        option = typers.get_help_option(ctx)
+        skip_absent_help(option)
+        return option
+
+
+class _Program(_PlainHelp, TyperGroup):
     """`mesos-actor` itself. It lists its commands from their table, so that it need not build them."""
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
@@ -66,7 +77,7 @@ class _Program(TyperGroup):
         return complete_command({name: entry.summary for name, entry in COMMANDS.items()}, incomplete)
 
 
-class _Subcommands(TyperGroup):
+class _Subcommands(_PlainHelp, TyperGroup):
     """A `Subcommands`, such as `service`."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
@@ -87,7 +98,7 @@ class _Subcommands(TyperGroup):
         write_subcommands(self.commands, formatter)
 
 
-class _Leaf(TyperCommand):
+class _Leaf(_PlainHelp, TyperCommand):
     """A command without subcommands."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
@@ -142,8 +153,11 @@ def _build_entry(name: str) -> object:
 def _build_leaf(name: str, command: Command, *, options_first: bool = False) -> Any:
     app = typer.Typer(add_completion=False, rich_markup_mode=None)
     register = app.command(name, cls=_Leaf, context_settings={"allow_interspersed_args": not options_first})
-    register(with_connection_options(command))
-    return typer.main.get_command(app)
+    command = with_connection_options(command)
+    register(command)
+    built = typer.main.get_command(app)
+    convert_plainly(built, command)
+    return built
 
 
 def _check_environment() -> None:

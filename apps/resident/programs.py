@@ -6,9 +6,7 @@ worker inherits what it has found. A test checks that.
 
 from __future__ import annotations
 
-import atexit
 import sys
-import threading
 
 from .. import cli
 from .front import SERVED
@@ -46,6 +44,8 @@ def _build_commands() -> None:
 
 def _import_late_modules() -> None:
     """These are imported by the commands while they run."""
+    import hashlib  # noqa: F401
+
     from ...features.job_client.shell import (
         kept_files,  # noqa: F401
         own_variables,  # noqa: F401
@@ -102,17 +102,4 @@ def run(program: str) -> int:
 
         return slurm.run(*sys.argv[1:])
 
-    try:
-        cli.run_here()
-        status = 0
-    except SystemExit as ended:
-        if not isinstance(ended.code, int):
-            raise
-        status = int(ended.code)
-
-    # What the interpreter does at its exit, without taking all objects apart, which would copy every shared page.
-    threading._shutdown()  # type: ignore[attr-defined]
-    atexit._run_exitfuncs()
-    sys.stdout.flush()
-    sys.stderr.flush()
-    return status
+    return cli.run_to_the_end()

@@ -62,6 +62,7 @@ PURE_STANDARD_LIBRARY = {
     "functools",
     "graphlib",
     "hashlib",
+    "_blake2",  # a part of hashlib
     "heapq",
     "inspect",
     "ipaddress",

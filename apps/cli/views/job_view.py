@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ....actors.problems.problem import counted, named
 from ....features.jobs.report.interruptions import count_interruptions, interruptions_text
 from ....features.jobs.shell.lookup import attempts_of, id_lists, label, read_history, runs_of
 from ....features.jobs.shell.tasks import JobTarget, chosen_tasks, is_live, locate_tasks, newest_tasks, read_hosts
@@ -313,6 +312,8 @@ def _killed_processes(tasks: Sequence[TaskRow]) -> str:
         return ""
 
     count = sum(task.get("oom_kills", 0) for task in tasks)
+    from ....actors.problems.problem import counted, named
+
     return f"{counted(count, 'process', 'processes')} for lack of memory, in the running task {named(harmed, 1)}"
 
 

@@ -16,8 +16,7 @@ from ....protocol.errors import InvalidInput, MesosActorError
 from ....protocol.ids import id_error, id_number
 from ....runtime.connection import Connection, new_id
 from ....runtime.progress import tell
-from ...jobs.batch.records import LEFTOVERS, Leftover
-from ...jobs.batch.scheduler import Batch
+from ...jobs.batch.identity import NewBatch
 from ...jobs.hosting.submission import Submission
 from ...jobs.specs.dependencies import SAME_INDEX, parse_dependency
 from ...jobs.specs.entrances import BATCH
@@ -30,6 +29,7 @@ from .local_files import checked_batch
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import Applied, JobRow
+    from ...jobs.batch.records import Leftover
     from .job_file import JobFile
 
 
@@ -172,7 +172,7 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
     spec = batch_spec(data) if archives_in(data) else with_memory_of(data, spec)
 
     if dry_run:
-        Submission("batch", data).message("dry-run", Batch(spec))  # refuses a batch that is too large
+        Submission("batch", data).message("dry-run", NewBatch(spec))  # refuses a batch that is too large
         lines, can_start = advice.preview(cluster, spec, draft.by_options)
         return {"kind": "batch", "name": spec.name, "change": "planned", "lines": lines, "can_start": can_start}
 
@@ -190,7 +190,7 @@ def _submit(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Subm
     def send(complete: Submission) -> str:
         if draft.predecessor:
             return _submit_rerun(cluster, draft, spec, complete)
-        return jobs.submit(cluster, complete, "", Batch(spec))
+        return jobs.submit(cluster, complete, "", NewBatch(spec))
 
     if not spec.saves_output:
         return send(submission)
@@ -202,6 +202,7 @@ def _submit(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Subm
 
 
 def _submit_rerun(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Submission) -> str:
+    from ...jobs.batch.records import LEFTOVERS
     from ...jobs.shell.lookup import attempts_of
     from .cron_jobs import admit_rerun, hand_over_rerun
 
@@ -212,7 +213,7 @@ def _submit_rerun(cluster: Connection, draft: Draft, spec: BatchSpec, submission
     kept = {LEFTOVERS: msgspec.json.encode(draft.leftovers), **draft.checkpoints}
 
     # The cluster creates only one job for an operation id, so a batch gets only one successor.
-    framework_id = jobs.submit(cluster, labelled, f"again-{draft.predecessor}", Batch(spec), kept)
+    framework_id = jobs.submit(cluster, labelled, f"again-{draft.predecessor}", NewBatch(spec), kept)
     for job in cluster.query("frameworks", {"framework_id": framework_id}):
         number = job["number"]
         is_new = job["labels"].get(REQUEST_LABEL) == labels[REQUEST_LABEL]

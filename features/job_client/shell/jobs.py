@@ -20,10 +20,9 @@ from ....runtime.progress import activity, tell
 from ...jobs.summary import START_TIMEOUT_S, away_text, has_ended, state_of, submitted_kind
 
 if TYPE_CHECKING:
-    from ....actors.built_in_framework import BuiltInFramework
     from ....protocol.rows import JsonObject
     from ....protocol.rows.jobs import Applied, JobRow
-    from ...jobs.hosting.submission import Submission
+    from ...jobs.hosting.submission import Submission, Submittable
 
 _NOUNS = {"batch": "batch", "service": "service", "cron": "cron job"}
 ASK_INTERVAL_S = 0.001
@@ -94,7 +93,7 @@ def submit(
     cluster: Connection,
     submission: Submission,
     operation_id: str = "",
-    scheduler: BuiltInFramework | None = None,
+    scheduler: Submittable | None = None,
     kept: Mapping[str, bytes] | None = None,
 ) -> str:
     """Create a job and return its id (see Submission.message). If a service or cron job of this name exists, apply the

@@ -9,7 +9,6 @@ from __future__ import annotations
 import base64
 import codecs
 import contextlib
-import hashlib
 import io
 import os
 import re
@@ -128,7 +127,7 @@ def _sent_volumes(table: Mapping[str, Any]) -> tuple[dict[str, Any], list[dict[s
             if name not in map(_name, uris):
                 uris.append(path)
             elif path not in map(os.path.normpath, uris):
-                name = f"{hashlib.sha256(os.fsencode(path)).hexdigest()[:8]}-{name}"
+                name = f"{_sha256(os.fsencode(path))[:8]}-{name}"
                 renamed[name] = _packed(path) | {"name": name, "sources": [path]}
             source = f"./{name}"
         volumes.append(source + colon + rest)
@@ -176,7 +175,7 @@ def _carried_packages(packages: list[str], files: list[Any], workdir: str = "") 
     # A workdir that was sent earlier has only its name on the masters.
     wanted = requirements_of(packages, Path(workdir) if os.access(workdir, os.F_OK) else Path())
     content = inline_keys(wanted.text.encode())
-    digest = hashlib.sha256((wanted.text + wanted.python).encode()).hexdigest()[:8]
+    digest = _sha256((wanted.text + wanted.python).encode())[:8]
     name = f"pylock.{digest}.toml" if wanted.text.startswith(PYLOCK) else f"requirements.{digest}.txt"
     return {"packages": wanted.to_packages(name), "files": [*files, {"name": name, "sources": packages, **content}]}
 
@@ -233,6 +232,7 @@ def has_changed(file: Mapping[str, Any], sources: list[str], folder: Path) -> bo
 
 
 def _has_other_content(path: Path, file: Mapping[str, Any]) -> bool:
+    import hashlib
     import tempfile
 
     from ....protocol.validation.workdirs import MAX_ARCHIVE_BYTES
@@ -248,7 +248,13 @@ def _has_other_content(path: Path, file: Mapping[str, Any]) -> bool:
 
 def inline_keys(data: bytes) -> dict[str, str]:
     """Return the keys of a carried file that hold this content."""
-    return {"data": base64.b64encode(data).decode(), "sha256": hashlib.sha256(data).hexdigest()}
+    return {"data": base64.b64encode(data).decode(), "sha256": _sha256(data)}
+
+
+def _sha256(data: bytes) -> str:
+    import hashlib  # it loads OpenSSL, which most commands do not need
+
+    return hashlib.sha256(data).hexdigest()
 
 
 def pack_local_file(path: str, target: IO[bytes], max_bytes: int) -> None:

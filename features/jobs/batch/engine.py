@@ -23,7 +23,6 @@ from ....actors.framework import DEFAULT_REFUSE_S
 from ....protocol import instructions, releases
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, OperationId, Role, TaskId, is_sidecar
-from ....protocol.labels import NICE_LABEL
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
 from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from ....protocol.messages.clients import QueryResult
@@ -33,9 +32,9 @@ from ....protocol.task_state import Reason, TaskState, is_terminal, must_be_kill
 from ..placement import HostPorts
 from ..specs.jobs import BatchSpec, TaskSpec
 from ..specs.sidecars import launches
-from ..summary import JOINED_LABEL
 from .checkpoints import QUERY_PREFIX
 from .group import BatchGroup
+from .identity import identity_of, with_nice
 from .pending import PendingQueue
 from .records import Instance
 from .state import MAX_UNCONFIRMED, BatchState
@@ -76,14 +75,13 @@ class Engine(BuiltInFramework):
     def __init__(self, spec: BatchSpec) -> None:
         self.spec = spec
         self.addition = releases.find_addition(spec)
-        self.name = spec.name
-        self.roles = (spec.role,)
-        self.priority = spec.priority
-        self.preemptible = spec.preemptible
-        self.takes_revocable = any(group.revocable for group in spec.task)
-        self.labels = {"mesos-actor/kind": "batch", **spec.labels()}
-        if all(group.joins_streams() for group in spec.task):
-            self.labels = {**self.labels, JOINED_LABEL: "true"}
+        identity = identity_of(spec)
+        self.name = identity.name
+        self.roles = identity.roles
+        self.labels = identity.labels
+        self.priority = identity.priority
+        self.preemptible = identity.preemptible
+        self.takes_revocable = identity.takes_revocable
 
         #: The queues in the last declared demand, and how often instances had joined a queue by then. None: the
         #: demand must be sent, whatever it is.
@@ -107,10 +105,7 @@ class Engine(BuiltInFramework):
         return BatchState(self.spec, kept)
 
     def info(self) -> FrameworkInfo:
-        info = super().info()
-        if not self.spec.nice:
-            return info
-        return replace(info, labels=info.labels | {NICE_LABEL: str(self.spec.nice)})
+        return with_nice(super().info(), self.spec.nice)
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.state.framework_id = framework_id

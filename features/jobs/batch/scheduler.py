@@ -11,7 +11,6 @@ import msgspec
 from msgspec.structs import replace
 
 from ....protocol import instructions
-from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, TaskId, id_number
 from ....protocol.messages.bounds import MAX_FEW
@@ -26,6 +25,7 @@ from .attempts import AttemptEnd
 from .checkpoint_waits import describe_wait
 from .engine import Engine, changed_spec, split_changes
 from .group import BatchGroup
+from .identity import identity_of
 from .order import UNSEEN
 from .records import CHANGES
 from .state import NewerAttempt
@@ -65,7 +65,7 @@ class Batch(Engine):
 
     def __init__(self, spec: BatchSpec) -> None:
         super().__init__(spec)
-        self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
+        self.failover_timeout_s = identity_of(spec).failover_timeout_s
         #: Each mounted volume -> its agent; empty while that is not known.
         self._homes = dict.fromkeys(spec.mounted_volumes(), "")
         self._homes_last_round: dict[str, str] = {}

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
+from _blake2 import blake2b  # hashlib's, without loading OpenSSL
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
-from ....actors.built_in_framework import BuiltInFramework
 from ....protocol import releases
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import OperationId
@@ -22,6 +21,15 @@ SUBMISSION = "submission"
 MAX_RECORDED_SPEC_BYTES = MAX_KEPT_BYTES - 1_024
 MIN_FAILOVER_TIMEOUT_MS = 600_000
 """Each change of leader restarts the schedulers, which must not end their tasks."""
+
+
+class Submittable(Protocol):
+    """What a submission needs of the job's scheduler; see `BuiltInFramework`."""
+
+    name: str
+    addition: str
+
+    def info(self) -> FrameworkInfo: ...
 
 
 class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -43,7 +51,7 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
         return msgspec.structs.replace(own, labels=own.labels | self.labels, failover_timeout_ms=timeout_ms)
 
     def message(
-        self, operation_id: str, scheduler: BuiltInFramework, numbers: int = 0, kept: Mapping[str, bytes] | None = None
+        self, operation_id: str, scheduler: Submittable, numbers: int = 0, kept: Mapping[str, bytes] | None = None
     ) -> SubmitJob:
         """Return the request that creates the job, whose scheduler starts with the records `kept`. Raises InvalidInput
         if the job is too large."""
@@ -58,7 +66,7 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
                 f"{MAX_SUBMITTED_CHUNKS * MAX_CHUNK_BYTES} are accepted; split it, or put the files on the agents"
             )
 
-        digest = hashlib.blake2b(b"".join(chunks), digest_size=16).hexdigest()
+        digest = blake2b(b"".join(chunks), digest_size=16).hexdigest()
         info = self.info(scheduler.info())
         return SubmitJob(OperationId(operation_id), self.kind, info, chunks, digest, numbers, addition, release)
 

@@ -1,6 +1,5 @@
 """What a task executes, with the files, secrets and output that belong to the command."""
 
-import hashlib
 from typing import Literal
 
 import msgspec
@@ -117,6 +116,8 @@ class Template(Value, frozen=True):
 
     def with_digest_of(self, rendered: str) -> "Template":
         """Return the template whose file has the text `rendered`."""
+        import hashlib  # it loads OpenSSL, which most commands do not need
+
         return msgspec.structs.replace(self, sha256=hashlib.sha256(rendered.encode()).hexdigest())
 
 

@@ -1,0 +1,46 @@
+"""What the master learns of a batch. `submit` uses this instead of the scheduler, whose modules take long to import."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from ....actors.framework_identity import FrameworkIdentity
+from ....protocol import releases
+from ....protocol.durations import duration_ms
+from ....protocol.labels import NICE_LABEL
+from ....protocol.messages.values import FrameworkInfo
+from ..specs.jobs import BatchSpec
+from ..summary import JOINED_LABEL
+
+
+def identity_of(spec: BatchSpec) -> FrameworkIdentity:
+    """Return the attributes with which a batch's scheduler begins."""
+    labels = {"mesos-actor/kind": "batch", **spec.labels()}
+    if all(group.joins_streams() for group in spec.task):
+        labels[JOINED_LABEL] = "true"
+
+    return FrameworkIdentity(
+        name=spec.name,
+        roles=(spec.role,),
+        labels=labels,
+        priority=spec.priority,
+        preemptible=spec.preemptible,
+        takes_revocable=any(group.revocable for group in spec.task),
+        failover_timeout_s=duration_ms(spec.failover_timeout, "failover_timeout") / 1000,
+    )
+
+
+def with_nice(info: FrameworkInfo, nice: int) -> FrameworkInfo:
+    return replace(info, labels=info.labels | {NICE_LABEL: str(nice)}) if nice else info
+
+
+class NewBatch:
+    """Stands for `Batch(spec)` in a submission."""
+
+    def __init__(self, spec: BatchSpec) -> None:
+        self._spec = spec
+        self.name = spec.name
+        self.addition = releases.find_addition(spec)
+
+    def info(self) -> FrameworkInfo:
+        return with_nice(identity_of(self._spec).info(), self._spec.nice)

@@ -15,14 +15,13 @@ import threading
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 import zmq
 
 from ..actors.built_in_framework import BuiltInFramework
 from ..actors.callback_names import provide
 from ..actors.callbacks import CallbackActor, Callbacks, StopRequest
-from ..actors.executor import Executor, ExecutorActor
 from ..actors.framework import Framework
 from ..actors.framework_parts.driver import FrameworkActor
 from ..protocol import environment
@@ -33,7 +32,6 @@ from ..protocol.known_masters import KnownMasters
 from ..protocol.messages.jobs import STARTED_BY_LABEL
 from ..protocol.messages.scheduler import Posted
 from ..transport import master_list
-from ..transport.routing.own_host import RoutesToAgent
 from ..transport.security import Keys
 from ..transport.transport import Deliver, LinkLost, Transport
 from ..transport.zmq import ZmqTransport
@@ -44,6 +42,9 @@ from .logs import Log, ProgramLog
 from .loop import Runtime, RuntimeSettings, TransportFactory
 from .loop_signals import loop_signals
 from .store import MemoryStore, SqliteStore
+
+if TYPE_CHECKING:
+    from ..actors.executor import Executor
 
 SLOW_CALLBACK_S = 0.1
 """A slower callback is logged, because it blocks everything else in the process."""
@@ -307,6 +308,8 @@ def run_executor(executor: Executor, log: Log | None = None) -> None:
         ConfigError: No agent has started this process.
         Exception: Whatever a callback has raised.
     """
+    from ..actors.executor import ExecutorActor  # a framework's program starts sooner without it
+
     agent = Address(_variable(environment.AGENT_ADDRESS))
     framework_id = FrameworkId(_variable(environment.FRAMEWORK_ID))
     executor_id = ExecutorId(_variable(environment.EXECUTOR_ID))
@@ -421,6 +424,8 @@ def dialling(keys: Keys | None, log: Log, masters: Sequence[Address] | None = ()
 
         made = ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters or (), report=report)
         if masters is None:
+            from ..transport.routing.own_host import RoutesToAgent
+
             made.routes = RoutesToAgent()
         return made
 

@@ -320,6 +320,8 @@ class CallableFramework(BuiltInFramework):
         #: Task id -> status, for calls and lane tasks whose latest state is UNREACHABLE.
         self.unreachable_tasks: dict[str, Status] = {}
         self.is_suppressed = False
+        #: Whether offers may have been declined only because no call could start then.
+        self._has_unwanted_filters = False
         #: Whether calls were left over from the last offer because one message holds no more.
         self.cut_short = False
         self.anything_ran = False
@@ -511,15 +513,27 @@ class CallableFramework(BuiltInFramework):
         )
 
     def _revive_if_needed(self) -> None:
-        if self.is_suppressed and self._seeks_room():
+        if (self.is_suppressed or self._has_unwanted_filters) and self._seeks_room():
             self.is_suppressed = False
+            self._has_unwanted_filters = False
             self.revive()
 
     def _suppress_if_idle(self) -> None:
         """Suppress offers while no call is queued, so that other frameworks get them."""
-        if not self.is_suppressed and self.connected and not self._seeks_room():
+        if self.is_suppressed or not self.connected or self._seeks_room():
+            return
+        if self._is_in_pipeline():
+            self._has_unwanted_filters = True
+        else:
             self.is_suppressed = True
             self.suppress()
+
+    def _is_in_pipeline(self) -> bool:
+        """Whether a further task follows the end of a running one. The master then offers that task's resources along
+        with its result, which saves each step a round trip."""
+        following = next(iter(self.waiting.values()), None)
+        has_next = self.deferred or (following and (following.content.keeping or following.content.kept))
+        return bool(has_next and (self.launched or self._posted_values))
 
     # -- calls go out -----------------------------------------------------------------------------------------------
 
@@ -851,6 +865,7 @@ class CallableFramework(BuiltInFramework):
             self._advance()
         elif name == TICK:
             self.ticking = False
+            self.values.release_dropped()
             self.workers.on_tick(self.reads.busy(), self.values.needs)
             for worker in self.workers.list_all():
                 if worker.is_leaving and worker.kept:

@@ -33,6 +33,8 @@ MAX_LINEAGE_BYTES = 1 << 30
 """Limits on one chain of calls that is kept for computing a value again, and on the arguments of those calls."""
 MAX_COPIED_PARTS = 1_000
 """Of one copy from a leaving worker."""
+MAX_RELEASED_PARTS = 1_000
+"""Of one message to a holder."""
 COPY_AGAIN_S = 30.0
 SILENT_TICKS = 30
 """A holder asks every two seconds which parts to keep. After 15 s without that, nothing relies on the holder."""
@@ -120,12 +122,13 @@ class KeptValues:
 
     def _note_drop(self, part: Part) -> None:
         self._dropped.append(part)
-        self._framework.post_beyond_limit(Dropped())
+        if len(self._dropped) % MAX_RELEASED_PARTS == 1:  # the next tick makes up for a race between threads
+            self._framework.post_beyond_limit(Dropped())
 
     def release_dropped(self) -> None:
         """Have the holders delete the parts that the program has dropped. Their polls make up for a lost message."""
         digests: dict[Worker, list[bytes]] = defaultdict(list)
-        for _ in range(min(len(self._dropped), MAX_COPIED_PARTS)):
+        for _ in range(min(len(self._dropped), MAX_RELEASED_PARTS)):
             part = self._dropped.popleft()
             for worker in () if part.digest in self._blocks else self._holders.pop(part, ()):
                 worker.kept.discard(part)

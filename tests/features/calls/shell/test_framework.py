@@ -14,7 +14,14 @@ from mesos_actor.actors.actor import CancelTimer, Send, SetTimer, Stop
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.features.calls.shell import framework as callable_framework
 from mesos_actor.features.calls.shell.content import CallContent
-from mesos_actor.features.calls.shell.framework import MAX_STARTS, CallableFramework, Cancelled, Closing, Submitted
+from mesos_actor.features.calls.shell.framework import (
+    MAX_STARTS,
+    CallableFramework,
+    Cancelled,
+    Closing,
+    Deferred,
+    Submitted,
+)
 from mesos_actor.features.calls.shell.module_store import MAX_ATTEMPTS, RENEW_S, ModulesSent, StoredModules
 from mesos_actor.features.calls.shell.pickling import put
 from mesos_actor.features.calls.shell.reads import MAX_READS
@@ -746,3 +753,15 @@ def test_a_call_that_a_limit_has_ended_names_the_option(reason: Reason, option: 
     bench.update(task, TaskState.FAILED, ENDED, reason=reason, message="ended by signal 15")
 
     assert f"ask for more with {option}" in str(bench.settled[1])
+
+
+def test_offers_go_on_between_the_steps_of_a_pipeline_and_stop_after_it() -> None:
+    bench = Bench()
+    bench.post(Submitted(0, call(b"first")), Deferred(1))
+    (task,) = bench.offer()
+    assert not bench.framework.is_suppressed
+
+    assert sent(bench.submit(1), Revive)  # the first offer's rest was declined
+    bench.update(task, TaskState.FINISHED, VALUE)
+    assert len(bench.offer()) == 1
+    assert bench.framework.is_suppressed

@@ -206,7 +206,7 @@ def judge(trial: Trial, areas: list[str], options: argparse.Namespace) -> list[t
     equivalent = {f"{place}\n{one['diff'].strip()}" for place, entries in listed.items() for one in entries}
     judged = []
     killers = set[str]()
-    draws = {area: draw(Path(), area, options.seed) for area in areas}
+    draws = {area: draw(Path(), list_files(Path(), area), options.seed) for area in areas}
     for area in areas:
         for mutant in draws[area]:
             if (killer := trial.killer(mutant)) != BROKEN:

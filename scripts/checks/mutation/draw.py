@@ -77,12 +77,12 @@ class Mutant(NamedTuple):
         return f"{self.file} {self.function}{f' {self.repeat + 1}' if self.repeat else ''}\n{self.diff}"
 
 
-def draw(root: Path, area: str, seed: int) -> Iterator[Mutant]:
-    """Yield one random mutant for each place of the area, in a random order that edits elsewhere do not change.
+def draw(root: Path, files: list[str], seed: int) -> Iterator[Mutant]:
+    """Yield one random mutant for each place of the files, in a random order that edits elsewhere do not change.
 
     Places are drawn first, or the eleven replacements of each `+`, which mostly raise at once, would flatter the tests.
     """
-    places = [place for file in list_files(root, area) for place in _places(root, file)]
+    places = [place for file in files for place in _places(root, file)]
     for name, place, changes in sorted(places, key=lambda one: hashlib.sha256(f"{seed} {one[0]}".encode()).digest()):
         after = mutate_code(place.source, *random.Random(f"{seed} {name}").choice(changes))
         try:

@@ -83,7 +83,7 @@ class Runner:
                 lines = {file: set(found) for file in self.files if (found := data.lines(str(Path(file).resolve())))}
                 pipe.send(Measured(test, cpu_s, lines))
 
-        results = _fork(work, None)
+        results = fork(work, None)
         return results if len(results) == len(tests) else sys.exit(1)
 
     def killer(self, tests: Sequence[str], mutant: Mutant | None) -> str:
@@ -93,8 +93,8 @@ class Runner:
 
         def work(pipe: Connection) -> None:
             if mutant is not None:
-                self._plant(mutant)
-            _limit_memory()
+                self.plant(mutant)
+            limit_memory()
             for test in tests:
                 pipe.send(test)
                 signal.setitimer(signal.ITIMER_PROF, ENDLESS_CPU_S)
@@ -102,10 +102,11 @@ class Runner:
                     return
             pipe.send("")
 
-        begun = _fork(work, SILENCE_S)
+        begun = fork(work, SILENCE_S)
         return begun[-1] if begun else sys.exit(1)
 
-    def _plant(self, mutant: Mutant) -> None:
+    def plant(self, mutant: Mutant) -> None:
+        """Replace the code of the mutant's function in this process."""
         live = [one for one in self._functions[mutant.file] if one.__code__.co_firstlineno == mutant.body_line]
         (function,) = (one for one in live if one.__code__.co_name == mutant.function)
         old = function.__code__
@@ -127,16 +128,16 @@ def _codes(code: CodeType) -> Iterator[CodeType]:
             yield from _codes(inner)
 
 
-def _limit_memory() -> None:
+def limit_memory() -> None:
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
 
 
 def _limit_memory_and_cpu() -> None:
-    _limit_memory()
+    limit_memory()
     resource.setrlimit(resource.RLIMIT_CPU, (ENDLESS_PROCESS_CPU_S, ENDLESS_PROCESS_CPU_S))
 
 
-def _fork(work: Callable[[Connection], None], silence_s: float | None) -> list[Any]:
+def fork(work: Callable[[Connection], None], silence_s: float | None) -> list[Any]:
     """Return all that `work` sends from a process of its own, until that ends or falls silent."""
     reader, writer = multiprocessing.Pipe(duplex=False)
     child = multiprocessing.get_context("fork").Process(target=work, args=(writer,))

@@ -170,7 +170,11 @@ def _check_time_limit(facts: Facts, job: JobTrace, process: Process) -> Iterator
         or facts.has_wrong_clock()
     ):
         return
-    limits_s = [version.time_limit_s for version in facts.groups(job, group.name, process.start_s - PATIENCE_S, NEVER)]
+
+    # A changed limit holds for running tasks too, so the longer limit that a task has begun with is no excuse.
+    confirmed_s = max((version.done_s for version in job.versions if version.done_s < NEVER), default=0)
+    versions = facts.groups(job, group.name, max(process.start_s - PATIENCE_S, confirmed_s), NEVER)
+    limits_s = [version.time_limit_s for version in versions]
     if len(limits_s) == 1 and not limits_s[0]:
         limits_s = [_default_limit_s(facts, job)]
     if not all(limits_s):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from .checkpoints import may_await_checkpoint, may_have_lost_checkpoint
-from .facts import Facts, Instance
-from .files import BatchFile, ServiceFile, TaskSection, split_condition
+from .facts import IN_FLIGHT_S, REQUEUE_STATUS, Facts, Instance
+from .files import BatchFile, ServiceFile, TaskSection, seconds, split_condition
 from .needs import host_of_mounts, host_of_volume, may_be_refused, may_lack_needs
 from .outages import RECOVERY_S
 from .record import EndedBy, JobTrace, Process
@@ -84,12 +84,29 @@ def possible_failures(facts: Facts, job: JobTrace, time_s: float, besides: Proce
         ended = (attempt for attempt in attempts if attempt.works_until_s <= time_s and facts.has_failed(attempt))
         ended = (attempt for attempt in ended if attempt is not besides)
         failures = sum(not (group.gang and _has_lost_a_peer(attempt, attempts)) for attempt in ended)
+        if not group.gang:
+            unfinished = sum(attempt is not besides and _is_requeued(facts, attempt, time_s) for attempt in attempts)
+            failures -= min(unfinished, group.requeues)
         failures += sum(facts.has_failed_helper(attempt, time_s) for attempt in attempts)
         unannounced = (attempt for attempt in attempts if not _is_stopped_in_order(facts, attempt))
         lost = [attempt for attempt in unannounced if facts.may_be_given_up(attempt, min(time_s, attempt.end_s + 1))]
         lost_hosts = {attempt.host for attempt in lost}
         if failures > group.retries or 0 < group.max_agent_losses <= len(lost_hosts):
             yield instance
+
+
+def _is_requeued(facts: Facts, attempt: Process, time_s: float) -> bool:
+    """Whether the attempt has certainly ended by then in a way that uses a requeue, if one is left, and no retry."""
+    group = facts.shape_of(attempt)
+    assert isinstance(group, TaskSection)
+    if attempt.end_s > time_s or not facts.calm.on(attempt.host).holds(attempt.start_s, attempt.end_s):
+        return False
+    if attempt.ended_by is EndedBy.ITSELF:
+        return attempt.exit_status == REQUEUE_STATUS
+
+    has_other_cause = group.has_checks or seconds(group.idle_limit) or len(facts.instance_of[attempt].job.versions) > 1
+    is_at_limit = 0 < group.time_limit_s <= attempt.signalled_s - attempt.start_s + IN_FLIGHT_S
+    return attempt.ended_by is EndedBy.AGENT and is_at_limit and not has_other_cause
 
 
 def _possible_refusals(facts: Facts, job: JobTrace) -> Iterator[Instance]:
@@ -186,7 +203,7 @@ def _may_wait(facts: Facts, job: JobTrace, group: TaskSection, from_s: float, to
 def _sure_of_service(facts: Facts, job: JobTrace, file: ServiceFile, from_s: float, to_s: float) -> Iterator[Request]:
     # After a rollback, which version runs is the cluster's choice.
     shapes = [version.file for version in job.versions if isinstance(version.file, ServiceFile)]
-    is_alike = all(_is_placed_alike(version, file) for version in shapes)
+    is_alike = all(is_placed_alike(version, file) for version in shapes)
     if not file.is_foreseeable or not is_alike or job.ordered_s("retire", "pause") <= to_s:
         return
     if any(may_lack_needs(facts, job, version, to_s) for version in shapes):
@@ -203,7 +220,8 @@ def _sure_of_service(facts: Facts, job: JobTrace, file: ServiceFile, from_s: flo
         yield Request(job, file)
 
 
-def _is_placed_alike(file: ServiceFile, other: ServiceFile) -> bool:
+def is_placed_alike(file: ServiceFile, other: ServiceFile) -> bool:
+    """Whether an instance of one version fits wherever one of the other has run."""
     keys = ("amounts", "constraints", "ports", "fixed_ports", "volume", "mounts")
     return all(getattr(file, key) == getattr(other, key) for key in keys)
 

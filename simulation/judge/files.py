@@ -20,6 +20,11 @@ from ...protocol.resources.text import SIZED_NAMES, milli_of
 
 Quantity = int | float | str
 _COMPARISON = re.compile(r"([\w.-]+)(==|!=)(.*)")
+_PLAIN_PATTERN = r"[\w.*+|\[\]-]*"
+"""The regular expressions that mean the same to Python as to RE2."""
+_MATCH = re.compile(rf"([\w.-]+)(=~|!~|:LIKE:|:UNLIKE:)({_PLAIN_PATTERN})")
+_HOST_NAME = re.compile(r"\{\{\s*host\.name\s*\}\}")
+_JINJA = re.compile(r"\{[{%#]")
 _SERVICE = re.compile(r"\{\{\s*service\b")
 _SERVICE_NAME = re.compile(r"\{\{\s*service\.([\w-]+)")
 _DISTANCE = re.compile(r"([\w.-]+):(?:UNIQUE|MAX_PER:([0-9]+))")
@@ -36,14 +41,15 @@ def names_service(text: str) -> bool:
 
 
 class Comparison(NamedTuple):
-    """A constraint such as `rack==a`."""
+    """A constraint such as `rack==a` or `rack!~[a-c]`."""
 
     attribute: str
-    value: str
-    is_equal: bool
+    pattern: str
+    must_match: bool
 
     def holds(self, attributes: Mapping[str, str]) -> bool:
-        return (attributes.get(self.attribute) == self.value) == self.is_equal
+        value = attributes.get(self.attribute)
+        return (value is not None and re.fullmatch(self.pattern, value) is not None) == self.must_match
 
 
 class Distance(NamedTuple):
@@ -101,10 +107,12 @@ class TaskNeeds(msgspec.Struct, kw_only=True, dict=True, eq=False):
     @cached_property
     def comparisons(self) -> list[Comparison]:
         matches = filter(None, map(_COMPARISON.fullmatch, self.constraints))
-        found = [Comparison(match[1], match[3], match[2] == "==") for match in matches if match[1] != "agent"]
+        found = [Comparison(match[1], re.escape(match[3]), match[2] == "==") for match in matches]
+        matches = filter(None, map(_MATCH.fullmatch, self.constraints))
+        found += (Comparison(match[1], match[3], match[2] in ("=~", ":LIKE:")) for match in matches)
         if self.limits:
-            found.append(Comparison("isolation", "process", is_equal=False))
-        return found
+            found.append(Comparison("isolation", "process", must_match=False))
+        return [comparison for comparison in found if comparison.attribute != "agent"]
 
     @cached_property
     def distances(self) -> list[Distance]:
@@ -127,7 +135,8 @@ class TaskNeeds(msgspec.Struct, kw_only=True, dict=True, eq=False):
     def names_services(self) -> bool:
         """Whether it is given the address of another service, or may be."""
         texts = (self.shell, *self.command, *self.env.values())
-        return bool(self.template) or any(map(names_service, texts))
+        templates = (_HOST_NAME.sub("", template["text"]) for template in self.template)
+        return any(map(_JINJA.search, templates)) or any(map(names_service, texts))
 
     @property
     def awaited_services(self) -> set[str]:
@@ -224,6 +233,8 @@ class Update(msgspec.Struct, kw_only=True):
     start_within: Quantity = "5m"
     healthy_after: Quantity = "2s"
     canary: int = 0
+    max_failures: int = 3
+    auto_rollback: bool = True
     parallel: int | str = 1
 
 

@@ -1,17 +1,24 @@
-"""A move of a volume loses nothing. Every process is taken to write to its volumes until its very end."""
+"""A move of a volume begins, and loses nothing. Every process is taken to write to its volumes until its very end."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .facts import Facts
+from .facts import PATIENCE_S, Facts
+from .files import ServiceFile
 from .promises import Breach, Promise
-from .record import Process, Record
+from .readiness import is_ready_throughout
+from .record import MoveOrder, Process, Record
+from .room import Request, Vacancies
 
 
 def check_moves(facts: Facts) -> Iterator[Breach]:
-    """Yield a breach for each process that has got a directory without the data of an earlier process."""
+    """Yield a breach for each process that has got a directory without the data of an earlier process, and for
+    each move that does not begin."""
     record = facts.record
+    for move in record.moves:
+        yield from _check_beginning(facts, move)
+
     removal_s = min((cordon.sent_s for cordon in record.cordons if cordon.is_removal), default=record.end_s)
     for volume in dict.fromkeys(move.volume for move in record.moves):
         last_writers: dict[str, Process] = {}
@@ -26,6 +33,30 @@ def check_moves(facts: Facts) -> Iterator[Breach]:
                     yield Breach(Promise.MOVES_KEEP_DATA, process.start_s, text)
             if process.end_s >= last_writers.get(directory, process).end_s:
                 last_writers[directory] = process
+
+
+def _check_beginning(facts: Facts, move: MoveOrder) -> Iterator[Breach]:
+    """A move that the cluster has accepted stops the volume's instance, if nothing stands in the way."""
+    record = facts.record
+    to_s = move.done_s + PATIENCE_S
+    is_alone = not any(other is not move and other.sent_s <= to_s for other in record.moves)
+    if to_s > record.end_s or not is_alone or not facts.is_calm(move.sent_s, to_s) or record.has_other_frameworks:
+        return
+
+    users = [process for process in record.processes if move.volume in process.volumes and process.works_at(to_s)]
+    job = facts.job_of(users[0]) if len(users) == 1 else None
+    if job is None or not isinstance(job.file, ServiceFile):
+        return
+    if any(request.sent_s <= to_s for request in (*job.versions[1:], *job.orders)):
+        return
+    if users[0].host == move.target or users[0].start_s > move.sent_s or not job.file.is_foreseeable:
+        return
+
+    instances = [process for process in facts.of_job[job] if process.overlaps(move.sent_s, to_s)]
+    ready = sum(is_ready_throughout(process, move.sent_s, to_s) for process in instances)
+    room = Vacancies.during(facts, move.sent_s, to_s).beside_kept_rooms(job, move.sent_s)
+    if ready > job.file.minimum and room.fits(Request(job, job.file, host=move.target)):
+        yield Breach(Promise.MOVES_KEEP_DATA, to_s, f"the move of {move.volume} to {move.target} has not begun")
 
 
 def _holders(record: Record, directory: str, written_s: float) -> set[str]:

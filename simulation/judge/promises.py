@@ -17,6 +17,7 @@ class Promise(enum.StrEnum):
     OUTCOMES_ARE_TRUE = "outcomes-are-true"
     PULLS_ARE_AWAITED = "pulls-are-awaited"
     SWEEPS_GO_ON = "sweeps-go-on"
+    SCHEDULES_ARE_KEPT = "schedules-are-kept"
     RESULTS_ARE_KEPT = "results-are-kept"
     KILLS_HAVE_CAUSES = "kills-have-causes"
     STOPS_ARE_ORDERLY = "stops-are-orderly"

@@ -32,6 +32,12 @@ def could_take_over(facts: Facts, replacement: Process, copy: Process) -> bool:
     return any(span.start_s + healthy_after_s <= to_s for span in recent)
 
 
+def is_ready_throughout(process: Process, from_s: float, to_s: float) -> bool:
+    """Whether the process was ready all the time in between, and was not told to stop."""
+    is_ready = any(span.start_s <= from_s and to_s < span.end_s for span in ready_spans(process))
+    return is_ready and process.works_at(to_s)
+
+
 def ready_spans(process: Process) -> tuple[Span, ...]:
     """When its checks have passed; from its start on, if it has none. A span may outlast the process."""
     return (Span(process.start_s),) if process.readiness is None else process.readiness

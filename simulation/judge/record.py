@@ -261,6 +261,8 @@ class MoveOrder(Order, kw_only=True, eq=False):
 
     volume: str
     """As in `Process.volumes`."""
+    target: str = ""
+    """The name of the new host."""
 
 
 class VolumeCopy(msgspec.Struct, frozen=True):
@@ -363,6 +365,20 @@ class JobTrace(msgspec.Struct, kw_only=True, eq=False):
         return min((order.sent_s for order in self.orders if order.verb in verbs), default=NEVER)
 
 
+class CronJob(msgspec.Struct, kw_only=True, eq=False):
+    """A cron job that the cluster has accepted. Its runs are the jobs that have its id as their `cron_id`."""
+
+    job_id: str
+    name: str
+    schedule: str
+    time_zone: str
+    overlaps: set[str]
+    """The `overlap` of each of its files."""
+    accepted_s: float
+    changed_s: float = NEVER
+    """When somebody first asked to suspend or remove it, or to change its times."""
+
+
 class Guest(msgspec.Struct, kw_only=True, eq=False):
     """A framework without a job file, which wants one more task all the time from `start_s` to `end_s`."""
 
@@ -419,6 +435,7 @@ class Record(msgspec.Struct, kw_only=True):
     """Stand-ins for the tasks that had their room, and waited there for an image or for a service's address."""
     hosts: list[Host] = []
     jobs: list[JobTrace] = []
+    cron_jobs: list[CronJob] = []
     guests: list[Guest] = []
     troubles: list[Trouble] = []
     sicknesses: list[Sickness] = []

@@ -314,10 +314,10 @@ def closure_of(facts: Facts, host: Host, from_s: float, to_s: float) -> Exemptio
 
 def obstacle_on(facts: Facts, request: Request, host: Host, time_s: float) -> Exemption | None:
     """Why an open host with room does not take this request."""
-    failures = (
-        process for process in facts.of_job[request.job] if process.host == host.name and process.end_s <= time_s
-    )
-    if request.avoids_failing_hosts and sum(map(facts.has_failed, failures)) > 1:
+    started = [process for process in facts.of_job[request.job] if process.start_s <= time_s]
+    ended_here = (process for process in started if process.host == host.name and process.end_s <= time_s)
+    has_run_elsewhere = any(process.host != host.name for process in started)  # without that, no host is to blame
+    if request.avoids_failing_hosts and has_run_elsewhere and sum(map(facts.has_failed, ended_here)) > 1:
         return Exemption.FAILING_HOST
 
     shape = request.shape

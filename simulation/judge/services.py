@@ -1,23 +1,19 @@
-"""What becomes of services: never two copies under `at_most_one`, no copy too many, updates arrive, restarts slow
-down. That a copy comes back is in waiting.py."""
+"""What becomes of services: never two copies under `at_most_one`, no copy too many, restarts slow down. That a
+copy comes back is in waiting.py."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import combinations, pairwise
 
-from .facts import IN_FLIGHT_S, PATIENCE_S, Facts, Instance
-from .files import BatchFile, ServiceFile, seconds
-from .needs import host_of_mounts, may_lack_needs
+from .facts import PATIENCE_S, Facts, Instance
+from .files import seconds
 from .promises import Breach, Promise
-from .record import NEVER, EndedBy, JobTrace, Process, Version
-from .room import Request, Vacancies
+from .record import NEVER, EndedBy, JobTrace, Process
 
 FAILURES_IN_A_ROW = 5
 """After so many quick failures of a copy, the delay before its restart has certainly grown."""
 QUICK_S = 1
-SETTLED_S = 180
-"""An update is judged only if the one before it has had this long."""
 
 
 def check_services(facts: Facts) -> Iterator[Breach]:
@@ -29,8 +25,6 @@ def check_services(facts: Facts) -> Iterator[Breach]:
 
     for job, _ in facts.services:
         yield from _check_count(facts, job)
-        for version in job.versions[1:]:
-            yield from _check_update(facts, job, version)
 
 
 def _check_at_most_one(facts: Facts, instance: Instance, copies: list[Process]) -> Iterator[Breach]:
@@ -81,51 +75,3 @@ def _check_count(facts: Facts, job: JobTrace) -> Iterator[Breach]:
         if len(copies) > most:
             yield Breach(Promise.ALL_COMES_BACK, to_s, f"{job.name} has {len(copies)} copies, and wants {most}")
             return
-
-
-def _check_update(facts: Facts, job: JobTrace, version: Version) -> Iterator[Breach]:
-    """An `apply` starts its version, if there is room for one copy or room comes free."""
-    file = version.file
-    assert isinstance(file, ServiceFile)
-    from_s = version.done_s
-    to_s = from_s + min(seconds(file.update.start_within), 2 * PATIENCE_S)
-    if not _is_plain_update(job, version, to_s) or not file.is_foreseeable or file.every_host or file.stops_first:
-        return
-    if to_s > facts.record.end_s or not facts.calm.for_starts.holds(from_s, to_s) or not facts.is_wanted(job, to_s):
-        return
-    if file.volume or may_lack_needs(facts, job, file, to_s):
-        return
-    old = [process for process in facts.of_job[job] if process.works_at(from_s) and process.works_at(to_s)]
-    old = [copy for copy in old if facts.calm.on(copy.host).holds(from_s, to_s)]
-    if len(old) < max(1, file.fewest) or facts.record.has_other_frameworks or to_s - from_s < PATIENCE_S:
-        return
-    starts_s = [process.start_s for process in facts.of_job[job] if process.command == file.command]
-    if any(start_s <= to_s for start_s in starts_s):
-        return
-
-    request = Request(job, file, host=host_of_mounts(facts, job, file, to_s))
-    text = f"the update of {job.name} at {version.sent_s:.0f} s started no copy"
-    others = (
-        process for process in facts.record.processes if from_s + IN_FLIGHT_S < process.start_s < to_s - IN_FLIGHT_S
-    )
-    for other in others:
-        owner = facts.job_of(other)
-        if owner is None or not isinstance(owner.file, BatchFile):
-            continue
-        room = Vacancies.during(facts, other.start_s, other.start_s).without([other])
-        if room.fits(request) and room.right_before(owner, file) is None:
-            text += f", although room for one came free on {other.host} at {other.start_s:.0f} s"
-            yield Breach(Promise.UPDATES_ARRIVE, to_s, text, is_slow=bool(starts_s))
-            return
-
-    if Vacancies.during(facts, from_s, to_s).beside_kept_rooms(job, from_s).fits(request):
-        yield Breach(Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was room for one", is_slow=bool(starts_s))
-
-
-def _is_plain_update(job: JobTrace, version: Version, to_s: float) -> bool:
-    """Whether the version has a new command, and no other order crosses it before `to_s`."""
-    others = [other for other in job.versions if other is not version and other.sent_s <= to_s]
-    commands = {other.file.command for other in others if isinstance(other.file, ServiceFile)}
-    is_new = isinstance(version.file, ServiceFile) and version.file.command not in commands
-    is_crossed = any(other.done_s > version.sent_s - SETTLED_S for other in others[1:])
-    return is_new and not is_crossed and all(order.sent_s > to_s for order in job.orders)

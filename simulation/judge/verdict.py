@@ -14,6 +14,7 @@ from .pulls import check_pulls
 from .record import Record
 from .restores import check_restores
 from .results import check_results, check_returns
+from .schedules import check_schedules
 from .services import check_services
 from .shares import check_shares
 from .sickness import check_sick_hosts
@@ -22,15 +23,18 @@ from .stops import check_stops
 from .stores import check_stores
 from .sweeps import check_sweeps
 from .turns import check_turns
+from .updates import check_updates
 from .waiting import check_status, check_waiting
 
 CHECKS = (
     check_batches,
     check_sweeps,
+    check_schedules,
     check_pulls,
     check_results,
     check_returns,
     check_services,
+    check_updates,
     check_stores,
     check_kills,
     check_stops,
@@ -50,7 +54,7 @@ CHECKS = (
 
 def judge(record: Record) -> list[Breach]:
     """Return every breach of a promise that the record shows, the earliest first."""
-    if not (record.jobs or record.pools or record.guests):
+    if not (record.jobs or record.cron_jobs or record.pools or record.guests):
         return []
     facts = Facts(record)
     breaches = (breach for check in CHECKS for breach in check(facts))

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from .demand import possible_requests, sure_requests
-from .facts import PATIENCE_S, STEP_S, Facts, is_within
+from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, STEP_S, Facts, is_within
 from .files import BatchFile, ServiceFile, TaskSection, seconds
 from .outages import RECOVERY_S
 from .promises import Breach, Exemption, Promise
@@ -154,10 +154,21 @@ def _backoff_s(facts: Facts, request: Request, time_s: float) -> float:
     file = request.shape
     if not isinstance(file, ServiceFile):
         return 0
+    longest_s = seconds(file.backoff_max)
     if facts.has_spoilt_launches(0, time_s):
-        return seconds(file.backoff_max)
-    ends = sum(process.end_s <= time_s for process in facts.of_job[request.job])
-    return min(seconds(file.backoff_max), seconds(file.backoff) * 2.0 ** min(ends, 30))
+        return longest_s
+
+    # An instance that has run for longer than the longest back-off begins to count its failures anew.
+    failures = Counter[int]()
+    for process in facts.of_job[request.job]:
+        if process.start_s > time_s:
+            break
+        ran_s = min(process.works_until_s, time_s) - process.start_s
+        is_stable = ran_s * CLOCK_TOLERANCE > longest_s + IN_FLIGHT_S
+        if is_stable and facts.calm.on(process.host).holds(process.start_s, process.start_s + IN_FLIGHT_S):
+            failures[process.index] = 0
+        failures[process.index] += process.end_s <= time_s
+    return min(longest_s, seconds(file.backoff) * 2.0 ** min(failures.total(), 30))
 
 
 def _debt_of_copy(room: Vacancies, request: Request) -> Debt | None:
@@ -205,9 +216,40 @@ def _debt_of_start(room: Vacancies, request: Request, plans: list[_Plan]) -> Deb
         return None if _excuse_by_plans(room, request, plans) else Debt(promise, "there is room for it", patience_s)
     if _fits_on_new_hosts(room, request):
         return Debt(promise, "a pool could start a host for it", patience_s + PATIENCE_S)
+    if _may_preempt(room, request, plans):
+        return Debt(promise, "it has the right to preempt the tasks that are in its way", patience_s + MAX_GRACE_S)
     if plans:
         return None
     return _debt_beside_elastic_work(room, request, Debt(promise, "", patience_s))
+
+
+def _may_preempt(room: Vacancies, request: Request, plans: list[_Plan]) -> bool:
+    """Whether a batch fits in the place of batches that yield to it, and only such batches wait beside it."""
+    file = request.job.file
+    if not isinstance(file, BatchFile) or file.preemptible or request.workers:
+        return False
+
+    yielding = {job for job, _ in room.facts.batches if _yields_to(room, job, request)}
+    if not yielding or any(plan.job not in yielding for plan in plans):
+        return False
+    return room.without(process for job in yielding for process in room.facts.of_job[job]).fits(request)
+
+
+def _yields_to(room: Vacancies, job: JobTrace, request: Request) -> bool:
+    """Whether the request certainly may stop the batch's tasks, for a priority or for a guarantee."""
+    facts = room.facts
+    role = request.job.file.role
+    if job.file.role == role:
+        lowest = min(file.priority for file in facts.files(request.job, room.time_s, room.time_s))
+        highest = max(file.priority for file in facts.files(job, room.time_s, room.time_s))
+        return job.user == request.job.user and highest < lowest
+
+    quotas = facts.quotas(0, room.time_s)
+    if len(quotas) != 1 or quotas[0].role != role or "/" in role + job.file.role:
+        return False
+    wanted = room.held_by(role) + room.cost_of(request)
+    guarantees = quotas[0].guarantees
+    return bool(guarantees) and all(wanted[name] <= most for name, most in guarantees.items())
 
 
 def _debt_beside_elastic_work(room: Vacancies, request: Request, debt: Debt) -> Debt | None:

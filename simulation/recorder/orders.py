@@ -47,6 +47,7 @@ from ..judge.files import read_file
 from ..judge.record import (
     NEVER,
     Cordon,
+    CronJob,
     Host,
     JobOrder,
     JobTrace,
@@ -256,7 +257,7 @@ class Orders:
             submission, kept = read_state(log.state)
             if submission.kind == "cron":
                 user = self._sim.world.hosts[host].principal
-                request.when_done.append(lambda result: self._cron_users.update({result.data.decode(): user}))
+                request.when_done.append(lambda result: self._add_cron_job(result.data.decode(), user, submission.spec))
                 return  # each of its runs is submitted as a batch
             if submission.scheduler or submission.kind not in ("batch", "service"):
                 raise InvalidInput("it has no job file")
@@ -276,6 +277,34 @@ class Orders:
             job.user = self._cron_users.get(submission.labels[CRON_LABEL], job.user)
         request.orders.append(job.versions[0])
         request.when_done.append(lambda result: self._add_id(job, result.data.decode()))
+
+    def _add_cron_job(self, job_id: str, user: str, data: dict[str, Any]) -> None:
+        if job_id in self._cron_users:
+            return  # the answer was repeated
+        self._cron_users[job_id] = user
+        cron = CronJob(
+            job_id=job_id,
+            name=data["name"],
+            schedule=data["schedule"],
+            time_zone=data.get("time_zone", "UTC"),
+            overlaps={data.get("overlap", "skip")},
+            accepted_s=self._sim.now_s,
+        )
+        self._record.cron_jobs.append(cron)
+
+    def _note_cron_order(self, cron: CronJob, message: Instruct | Teardown) -> None:
+        try:
+            order = instructions.decode(message.data) if isinstance(message, Instruct) else instructions.Remove()
+        except (InvalidInput, msgspec.MsgspecError):
+            return  # the job's scheduler refuses it too
+
+        ends_times = isinstance(order, instructions.Suspend | instructions.Remove)
+        if isinstance(order, instructions.Apply):
+            cron.overlaps.add(order.spec.get("overlap", "skip"))
+            times = (order.spec.get("schedule"), order.spec.get("time_zone", "UTC"))
+            ends_times = times != (cron.schedule, cron.time_zone)
+        if ends_times:
+            cron.changed_s = min(cron.changed_s, self._sim.now_s)
 
     def _on_subscribe(self, host: str, message: Message) -> None:
         assert isinstance(message, Subscribe)
@@ -298,6 +327,10 @@ class Orders:
 
     def _note_job_order(self, host: str, message: Instruct | Teardown | KillByOperator, request: _Request) -> None:
         self.look()
+        for cron in self._record.cron_jobs:
+            if cron.job_id == message.framework_id and not isinstance(message, KillByOperator):
+                self._note_cron_order(cron, message)
+
         jobs = [self._jobs.get(message.framework_id)] if message.framework_id else list(self._open_jobs)
         for job in filter(None, jobs):
             if isinstance(message, KillByOperator):
@@ -450,7 +483,9 @@ class Orders:
         elif isinstance(message, ChangeResources):
             record.reserved_hosts.add(self._hosts.get(message.agent_id, ""))
         elif isinstance(message, MoveVolume):
-            record.moves.append(MoveOrder(sent_s=now_s, volume=f"{message.role}/{message.volume_id}"))
+            volume = f"{message.role}/{message.volume_id}"
+            record.moves.append(MoveOrder(sent_s=now_s, volume=volume, target=self._hosts.get(message.target, "")))
+            request.orders.append(record.moves[-1])
         elif isinstance(message, ReleaseRestored):
             self._releases.append(Order(sent_s=now_s))
             request.orders.append(self._releases[-1])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Coroutine, Generator, Mapping
+from functools import partial
 from typing import Any, TypeVar
 
 from ....protocol.ids import Address, OperationId, Principal
@@ -11,6 +12,7 @@ from ....protocol.messages.base import Message
 from ....protocol.messages.questions import OperationResult, Query, QueryResult, Refused
 from ....protocol.ports import BasePort
 from ....protocol.senders import Sender
+from ...judge.calm import Calm
 from ...world.kernel import ActorFailed
 from ...world.world import InvariantViolation
 from ..clients import FINAL_REFUSALS
@@ -107,12 +109,22 @@ class Terminal(BasePort):
         waiting = self._open[request.operation_id] = _Answer()
         schedule.after(0, lambda: self._outlet.send(to, request))
         schedule.after(PATIENCE_US, lambda: self._end_wait(request.operation_id, None))
+        sent_s = self.sim.now_s
         answer = await waiting
+        if answer is None:
+            self.sim.final_checks.append(partial(self._check_silence, request, sent_s, self.sim.now_s))
         if answer is None or (isinstance(answer, Refused) and answer.reason not in FINAL_REFUSALS):
             raise GaveUp
         if isinstance(answer, OperationResult) and answer.reason == "unavailable":
             raise GaveUp
         return answer
+
+    def _check_silence(self, request: Message, from_s: float, to_s: float) -> None:
+        """Only a trouble excuses a request that has got no answer. The request may have been for a lost host."""
+        record = self.sim.read_record()
+        has_loss = any(min(host.gone_s, host.quit_s) <= to_s for host in record.hosts)
+        is_excused = has_loss or not Calm(record.troubles).holds(from_s, to_s)
+        expect(is_excused, f"{self.user} has sent {request!r} at {from_s:.0f} s, and got no answer")
 
     async def get(self, kind: type[M], request: Message, to: Address | None = None) -> M:
         """Like `ask`, for a request that the cluster must not refuse."""

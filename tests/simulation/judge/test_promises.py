@@ -17,6 +17,7 @@ from mesos_actor.simulation.judge.facts import Facts
 from mesos_actor.simulation.judge.promises import SLOW_CAUSES, Exemption, Promise
 from mesos_actor.simulation.judge.record import (
     NEVER,
+    CronJob,
     EndedBy,
     FileLoss,
     Guest,
@@ -123,6 +124,11 @@ def sweep_stays_on_a_slow_disk() -> Record:
     idle = replace(record.hosts[0], name="idle")
     slow = Trouble(TroubleKind.SLOW, record.hosts[0].name, 10, sync_s=1)
     return replace(record, hosts=[*record.hosts, idle], troubles=[slow])
+
+
+def with_idle_cron_job() -> Record:
+    cron = CronJob(job_id="tick", name="tick", schedule="* * * * *", time_zone="UTC", overlaps={"skip"}, accepted_s=0)
+    return replace(good_day(), cron_jobs=[cron])
 
 
 def edited(record: Record, removed: list[Process], *added: Process) -> Record:
@@ -272,6 +278,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.KILLS_HAVE_CAUSES, lambda: changed(good_day(), "db", 0, **KILLED | {"ended_by": EndedBy.PREEMPTION})),
     (Promise.PULLS_ARE_AWAITED, lambda: with_ended_pull(is_given_up=True)),
     (Promise.PULLS_ARE_AWAITED, lambda: with_ended_pull(killed_by=EndedBy.SCHEDULER)),
+    (Promise.SCHEDULES_ARE_KEPT, with_idle_cron_job),
     (Promise.SWEEPS_GO_ON, lambda: edited(sweep_day(), of(sweep_day(), "sweep")[-1:])),
     (Promise.KILLS_HAVE_CAUSES, lambda: changed(sweep_day(), "sweep", -1, signalled_s=17, ended_by=EndedBy.SCHEDULER)),
     (Promise.STOPS_ARE_ORDERLY, cut_off_in_an_orderly_stop),

@@ -33,7 +33,8 @@ def test_the_copies_of_a_service_start_once_and_run_on() -> None:
     [
         (WEB | {"mem": "2GiB"}, "it needs mem:2GiB"),
         (WEB | {"constraints": ["zone==a"]}, "attributes"),
-        (WEB | {"constraints": ["zone=~a.*"]}, "idle cluster"),
+        (WEB | {"constraints": ["zone=~a.*"]}, "attributes"),
+        (WEB | {"constraints": ["exists(zone)"]}, "idle cluster"),
         (WEB | {"secrets": ["password"]}, "the secret password"),
         (WEB | {"env": {"DB": "{{ service.db.address }}"}}, "idle cluster"),
         (workload.sleepers(5, 1, gang=True), "at once"),

@@ -20,6 +20,8 @@ MAX_GRACE_S = 30
 """The longest that a preempted task takes to end."""
 OF_LOST_HOSTS = ("agent-disconnected", "agent-unreachable")
 """The kinds of problem by which `status` tells of a lost host."""
+TOGETHER_S = 1
+"""The leader may hear in any order of starts that are this close."""
 PAST_USE_S = 7 * 24 * 3_600
 """Past use adds at most the time so far, divided by this, to somebody's share."""
 
@@ -292,7 +294,10 @@ def _spare_copies(room: Vacancies, request: Request) -> Iterator[Process]:
         if file.scale is not None and job is not request.job and not is_protected and not outranks:
             copies = [process for process in facts.of_job[job] if process.works_at(room.time_s)]
             copies = [copy for copy in copies if not facts.is_written_off(copy, room.time_s)]
-            yield from copies[file.firm :]
+
+            # The oldest instances never yield. Of those that started together, the leader may take any for the oldest.
+            firm_s = max((copy.start_s for copy in copies[: file.firm]), default=-NEVER)
+            yield from (copy for copy in copies[file.firm :] if copy.start_s > firm_s + TOGETHER_S)
 
 
 def _fits_on_new_hosts(room: Vacancies, request: Request) -> bool:

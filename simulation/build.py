@@ -132,7 +132,7 @@ def cluster(
     world.on_eviction = partial(evict, sim)
     recorder = Recorder(sim) if invariants else None
     if recorded is not None:
-        recorded.sims.append(sim)
+        recorded.add(sim)
         sim.tolerates_unfit_jobs = recorded.tolerates_unfit_jobs
         sim.faults.fixed = recorded.replays
     if "hypothesis" in sys.modules:  # it is optional, and only a program that has loaded it can be in one of its tests

@@ -44,6 +44,33 @@ class Recording:
         """The pytest setting `sim_tolerates_unfit_jobs`."""
         self.drawn_steps = False
         """Whether a state machine drives the clusters. Its steps, which hypothesis prints, replace the replay file."""
+        self.draws_faults = False
+        """Whether the test has used `fault_plans`."""
+        self._has_met_fault = False
+        self._has_scheduler = False
+        self._has_launched = False
+
+    def add(self, sim: SimCluster) -> None:
+        """Keep a new cluster, and perhaps forget the oldest one."""
+        self._sum_up()
+        self.sims.append(sim)
+
+    def blind_spots(self) -> list[str]:
+        """Return a sentence for each reason why a search for faults has tested nothing, in all its examples."""
+        self._sum_up()
+        sentences = []
+        if self.draws_faults and not self._has_met_fault:
+            sentences.append("No example met a fault. Give the plan to `cluster`, and let time pass before `calm`.")
+        if self.draws_faults and self._has_scheduler and not self._has_launched:
+            sentences.append("In no example did your scheduler launch a task. Check that its tasks fit the hosts.")
+        return sentences
+
+    def _sum_up(self) -> None:
+        for sim in self.sims if self.draws_faults else ():
+            schedulers = sim.own_frameworks
+            self._has_met_fault |= bool(sim.world.plan.met)
+            self._has_scheduler |= bool(schedulers)
+            self._has_launched |= any(scheduler.statuses for scheduler in schedulers)
 
     def plan(self) -> Plan | None:
         """The faults of the file that is replayed."""

@@ -24,7 +24,7 @@ from ...simulation.runs.fuzzer import Seen
 from ...simulation.runs.reach import format_missed, format_shares, measure_functions
 from ...simulation.runs.replay import DIRECTORY, read_replay
 from ...simulation.runs.shrink import LIMIT_S
-from ...simulation.runs.story import tell_story
+from ...simulation.runs.story import tell_story, tell_workload
 from ...simulation.runs.trial import Machine, Trial, TrialRun
 from .options import number_option, seconds_option
 from .output import note, write_file
@@ -303,6 +303,8 @@ def replay(
     if until is None:
         planted = f", with the planted bug {found.bug}" if found.bug else ""
         note(f"the run ends well; {found.broken.what} was broken when the file was written{planted}")
+        if not found.bug and found.digest and run.sim is not None:
+            note(" ".join(found.explain_pass(run.sim.world.digest, Path.cwd())))
 
 
 def _replay_test(test: str, file: Path, trace: bool, mermaid: bool, svg: Path | None) -> int:
@@ -348,5 +350,5 @@ def _show(run: TrialRun, trial: Trial, mermaid: bool, svg: Path | None, quiet: b
     if is_told and isinstance(run.error, BrokenPromise):
         print(tell_story(run.sim, run.error.breach, trial.faults))
     elif is_told:
-        print(tell(run.sim.world, text or "nothing is broken", trial.faults))
+        print(tell(run.sim.world, text or "nothing is broken", trial.faults, workload=tell_workload(run.sim)))
     sys.stdout.flush()

@@ -6,6 +6,7 @@ its first use: a short command needs few messages, and declaring all takes a ten
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from .base import Message, Record, Value
@@ -32,6 +33,10 @@ def message_class(tag: str) -> type[Message]:
 
 def __getattr__(name: str) -> Any:
     if name not in ("MESSAGES", "RECORDS"):
+        # Authors import a message by its name alone. The import of a submodule must not make the index.
+        if name[:1].isupper():
+            with suppress(KeyError):
+                return message_class(name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from . import (
         access,

@@ -447,10 +447,33 @@ class SimCluster:
         leader = self.leading()
         if leader is None or next(self.live_tasks(), None) is not None:
             return False
-        taking_part = sum(agent.connected for agent in leader.cluster.agents.values())
-        if taking_part != sum(agent.up for agent in self.agents) or self.in_use():
+        return self._is_everybody_back(leader) and not self.in_use()
+
+    def is_steady(self) -> bool:
+        """Whether the cluster is idle apart from the test's own frameworks, of which at least one goes on. Everybody
+        must agree that the tasks which are left are running."""
+        leader = self.leading()
+        if leader is None or not self._is_everybody_back(leader) or not all(played.over for played in self.plays):
             return False
-        return next(self._not_yet_back(leader), None) is None
+
+        own_ids = {mine.framework_id for mine in self.own_frameworks if mine.up and not mine.ended}
+        entries = (entry for entry in leader.cluster.frameworks.values() if entry.framework_id in own_ids)
+        running = {
+            task.task_id for entry in entries for task in entry.tasks.values() if task.state is TaskState.RUNNING
+        }
+        # A launcher knows containers, and not tasks.
+        live = {task_id for observer, task_id in self.live_tasks() if not observer.endswith("launcher")}
+        return bool(own_ids) and live <= running
+
+    @property
+    def own_frameworks(self) -> list[SimFramework]:
+        """The frameworks that the test has added, without those that a step of `play` has started."""
+        of_steps = [framework for played in self.plays for framework in played.frameworks]
+        return [framework for framework in self.frameworks if framework not in of_steps]
+
+    def _is_everybody_back(self, leader: Master) -> bool:
+        taking_part = sum(agent.connected for agent in leader.cluster.agents.values())
+        return taking_part == sum(agent.up for agent in self.agents) and next(self._not_yet_back(leader), None) is None
 
     def _not_yet_back(self, leader: Master) -> Iterator[SimFramework]:
         """Yield the running frameworks that have not yet registered or re-registered with the leader."""

@@ -98,6 +98,8 @@ class _Coverage:
             setattr(author, name, partial(_run_override, label, getattr(author, name)))
 
     def give_score(self) -> None:
+        if hypothesis.currently_in_test_context():
+            hypothesis.event("cluster, a fault of the plan", "met" if self._sim.world.plan.met else "not met")
         score = sum(RARITY[code][situation] for code, met in self._met.items() for situation in met)
         with contextlib.suppress(InvalidArgument):  # this example has its score, from an earlier `calm` or cluster
             hypothesis.target(score, label="rare situations")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Generic
 
+from ...actors.callback_names import provide
 from ...actors.executor_class import simulate_executors
 from ...actors.framework import Framework
 from ...actors.framework_parts.driver import FrameworkActor
@@ -139,6 +140,8 @@ class SimFramework(Generic[F_co]):
 
     def _down(self, kind: str) -> None:
         self.host.retired = kind == "exit" and not self.host.told_to_stop
+        if self._framework is not None and self.host.restartable:
+            provide(self._framework, run_has_ended=True)  # the next process has another object, so `post` must raise
 
     def _note_status(self, callback: Callback) -> None:
         if callback.host == self.name and callback.name == "on_update":

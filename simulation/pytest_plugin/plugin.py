@@ -14,6 +14,7 @@ import inspect
 import os
 import sys
 import tempfile
+import textwrap
 from collections.abc import Callable, Generator, Iterator, Sequence
 from importlib.machinery import ModuleSpec
 from pathlib import Path
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 
 _SIMULATOR = "mesos_actor.simulation.recording"
 """This module is loaded as soon as a test module imports the simulator."""
+DOUBTS = "what this passed simulation does not show"
+"""The title of a section of a test's report, and of the summary of these sections."""
 MARK = "sim(**arguments): arguments of mesos_actor.testing.cluster for the fixture `sim`; `chances=` draws faults"
 
 
@@ -161,7 +164,33 @@ def pytest_runtest_makereport(
         if (real := item.stash.get(_REAL, None)) is not None and call.when == "call":
             sections += _attempt("cluster", real.last_words)
         report.sections[:0] = [(f"Captured {name} {call.when}", text) for name, text in sections]
+    elif report.passed and call.when == "call" and (doubts := _doubts(item)):
+        report.sections.append((DOUBTS, "\n".join(doubts)))
     return report
+
+
+def _doubts(item: pytest.Item) -> list[str]:
+    """Return the sentences that keep a passed test from being taken for more than it is."""
+    recording = item.stash.get(_RECORDING, None)
+    if recording is None:
+        return []
+    replay = item.config.stash.get(_REPLAY, None)
+    if replay is None:
+        return recording.blind_spots()
+
+    failure = replay.broken.text.partition("\n")[0].removesuffix("; the last events:")
+    digest = recording.sims[-1].world.digest if recording.sims else ""
+    return [f"The replay did not repeat the failure: {failure}", *replay.explain_pass(digest, item.config.rootpath)]
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Print the doubts, since pytest hides the sections of a passed test."""
+    reports = terminalreporter.stats.get("passed", ())
+    doubts = [(report.nodeid, text) for report in reports for title, text in report.sections if title == DOUBTS]
+    if doubts:
+        terminalreporter.section(DOUBTS, yellow=True)
+    for test, text in doubts:
+        terminalreporter.line(f"{test}\n{textwrap.indent(text, '  ')}")
 
 
 def _story(item: pytest.Item, error: BaseException) -> list[tuple[str, str]]:

@@ -22,9 +22,9 @@ from ..cluster.cluster import BrokenPromise, SimCluster
 from ..recording import Recording
 from ..runs import failure_report as diagram
 from ..runs.failure_report import Told, concerning, tell
-from ..runs.replay import DIRECTORY, Replay
+from ..runs.replay import DIRECTORY, Origin, Replay
 from ..runs.shrink import minimize
-from ..runs.story import tell_story
+from ..runs.story import tell_story, tell_workload
 from ..runs.trial import Broken, broken_by, met
 from ..world.faults import AnyFault
 from ..world.guards import is_library
@@ -70,7 +70,9 @@ class Failure:
             lines = [tell_story(self._sim, self._error.breach, met(world.plan), [again])]
         else:
             drawn = self._drawn if is_shrunk else None
-            lines = [tell(world, _words(self._error), met(world.plan), drawn=drawn, again=[again], file=file)]
+            workload = [] if self._recording.drawn_steps else tell_workload(self._sim)
+            text = _words(self._error)
+            lines = [tell(world, text, met(world.plan), drawn=drawn, workload=workload, again=[again], file=file)]
         if _broken(self._error).what in ("outcome", "liveness"):  # any other error names its cause itself
             lines[:0] = _describe_failed_task(self._sim)
         if unmet := world.plan.unmet():
@@ -139,11 +141,12 @@ class Failure:
         return False
 
     def _is_same_failure(self, error: BaseException) -> bool:
-        kind = _broken(error).what
-        if kind != _broken(self._error).what:
+        broken = _broken(error)
+        original = _broken(self._error)
+        if broken.what != original.what:
             return False
-        if kind not in ("outcome", "liveness"):
-            return True
+        if broken.what not in ("outcome", "liveness"):
+            return broken.has_cause_of(original)
 
         # Without its faults, a test may well fail at another `assert` or `until`: one that expects their effect.
         return _last_line_in(self._item.path, error) == _last_line_in(self._item.path, self._error)
@@ -159,6 +162,12 @@ class Failure:
             arguments["sim"] = make_sim(item, self._sim.world.seed)
         item.obj(**arguments)
 
+    def _source_files(self) -> list[Path]:
+        """Return the files of the test and of its schedulers."""
+        classes = [type(mine.framework) for mine in self._sim.own_frameworks if mine.host.incarnation]
+        names = [getattr(inspect.getmodule(kind), "__file__", None) for kind in classes]
+        return [self._item.path, *(Path(name) for name in names if name)]
+
     def _write_down(self, plan: Plan) -> tuple[str, Path | None]:
         """Write the replay file. Returns the command that plays it, and the place for the whole report."""
         work: Any = msgspec.to_builtins(self._recording.work)
@@ -169,6 +178,7 @@ class Failure:
             faults=plan.faults(),
             work=tuple(work),
             digest=self._sim.world.digest,
+            origin=Origin.of_process(self._item.config.rootpath, self._source_files()),
         )
         try:
             path = replay.write(Path(self._item.config.rootpath) / DIRECTORY)

@@ -219,10 +219,12 @@ def tell(
     faults: Sequence[AnyFault],
     *,
     drawn: int | None = None,
+    workload: Sequence[str] = (),
     again: Sequence[str] = (),
     file: Path | None = None,
 ) -> str:
-    """Return a report that begins with the answer and fits one screen, and write it without omissions to `file`.
+    """Return a report that begins with the answer, and write it without omissions to `file`. The report fits one
+    screen, apart from `workload`, the lines about job files and steps.
     `drawn` is the number of faults before shrinking, or None unless each of `faults` was shown to be needed; `again`
     holds the replay commands."""
     first = text.partition("\n")[0].removesuffix("; the last events:")
@@ -232,9 +234,9 @@ def tell(
     head = [first, *news[:MAX_FAULTS], "", _verdict(len(faults), drawn)]
     # Timed faults have more effect.
     causes = [f"  {fault.text()}" for fault in sorted(faults, key=lambda fault: isinstance(fault, Counted))]
-    title = []
+    title = ["", *workload] if workload else []
     if told:
-        title = ["", f"What happened to {', '.join(about[:MAX_TASKS])}:" if about else "What happened:"]
+        title += ["", f"What happened to {', '.join(about[:MAX_TASKS])}:" if about else "What happened:"]
     end = [f"again: {command}" for command in again]
     if file is not None:
         try:

@@ -26,7 +26,7 @@ from .failure_report import first_difference, tell
 from .reach import Lines, record_lines
 from .replay import DIRECTORY, Replay
 from .shrink import LIMIT_S, MAX_RUNS, Shrinker
-from .story import tell_story
+from .story import tell_story, tell_workload
 from .trial import Broken, Trial, TrialRun, play
 
 CHUNK = 8
@@ -248,7 +248,9 @@ def write_down(found: FailingRun, directory: Path = Path(DIRECTORY)) -> FailingR
         world = run.sim.world
         file = Path(found.file).with_suffix(".txt")
         drawn = found.drawn if found.is_minimal else None
-        found.story = tell(world, found.broken.text, found.trial.faults, drawn=drawn, again=again, file=file)
+        workload = tell_workload(run.sim)
+        text = found.broken.text
+        found.story = tell(world, text, found.trial.faults, drawn=drawn, workload=workload, again=again, file=file)
     return found
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import re
+from collections.abc import Iterable
 from pathlib import Path
 
 import msgspec
@@ -23,6 +25,44 @@ _INNERMOST = re.compile(r"(?<=[\[{])\n((?:.*[^\[{\n]\n)*?.*[^\[{\n])\n *(?=[\]}]
 """The lines of an object or array that contains no other."""
 
 
+class Origin(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """What the run of a test depends on, apart from its seed and its faults."""
+
+    string_hash: int
+    """The hash of a fixed string. Python orders a set of strings by their hashes, which differ between processes."""
+    hash_seed: str
+    """The value of PYTHONHASHSEED; empty if Python chose one."""
+    sources: dict[str, str]
+    """The file of the test or of one of its schedulers, relative to the root of the tests -> a digest of that file."""
+
+    @classmethod
+    def of_process(cls, root: Path, files: Iterable[Path]) -> Origin:
+        """Describe this process, and these files as they are now."""
+        hash_seed = os.environ.get("PYTHONHASHSEED", "")
+        sources = {os.path.relpath(file, root): _digest_of(file) for file in files}
+        return cls(string_hash=hash("origin"), hash_seed=hash_seed if hash_seed.isdecimal() else "", sources=sources)
+
+    def differences(self, root: Path) -> list[str]:
+        """Return a sentence for each way in which this process differs from the one that was described."""
+        now = Origin.of_process(root, (root / name for name in self.sources))
+        changed = [name for name, digest in self.sources.items() if now.sources.get(name) != digest]
+        sentences = [f"{name} has changed since." for name in changed]
+        if now.string_hash != self.string_hash:
+            advice = f"PYTHONHASHSEED={self.hash_seed}" if self.hash_seed else "several values of PYTHONHASHSEED"
+            sentences.append(
+                "Strings have other hashes in this process, so a set of strings has another order. If your code loops "
+                f"over a set or pops from one, replay with {advice}, and then sort that set."
+            )
+        return sentences
+
+
+def _digest_of(file: Path) -> str:
+    try:
+        return hashlib.blake2b(file.read_bytes(), digest_size=8).hexdigest()
+    except OSError:
+        return "unreadable"
+
+
 class Replay(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """A failing run: either a self-contained `trial`, or a `test` with its faults."""
 
@@ -39,10 +79,25 @@ class Replay(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forb
     """What `workloads()` drew for `test`."""
     digest: str = ""
     """The run's digest under the code version that found the failure."""
+    origin: Origin | None = None
+    """Of the run of `test`. A trial depends on nothing but mesos-actor."""
     bug: str = ""
     """The planted bug that must be switched on for this to break (tests/simulation/regressions)."""
     note: str = ""
     """For people: what was wrong, and what was done about it."""
+
+    def explain_pass(self, digest: str, root: Path) -> list[str]:
+        """Return sentences that say why a run with this digest may have passed. `root` is that of the tests."""
+        if digest and digest == self.digest:
+            return ["The cluster did exactly the same as in the failed run, so the checks differ.", *self._causes(root)]
+        course = ["The run took another course than the failed one."] if self.digest else []
+        return [*course, *self._causes(root)]
+
+    def _causes(self, root: Path) -> list[str]:
+        if self.trial is not None:
+            return ["So the program has changed since."] if self.digest else []
+        differences = self.origin.differences(root) if self.origin is not None else []
+        return [*differences, "The simulator, other code that the test uses, or its inputs may have changed."]
 
     def to_json(self) -> str:
         """Return the file's text: indented, one fault per line."""

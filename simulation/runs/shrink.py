@@ -1,7 +1,7 @@
 """Shrinks a failing run by delta debugging (Zeller and Hildebrandt 2002): first the workload, then the faults. Faults
 are first removed in groups: by host, by kind and by link.
 
-A smaller run is accepted if it violates the same invariant, or liveness again. Faults are indexed per link and per
+A smaller run is accepted if it fails the same check for the same cause. Faults are indexed per link and per
 disk, so removing one does not move the others, and usually one or two remain. If more remain, many small delays are
 having the effect of one well-placed fault. The shrinker then tries random runs with one or two faults derived from the
 remaining ones: similar faults elsewhere, or simpler faults on the same hosts. It also tries such runs at the start,
@@ -84,6 +84,7 @@ class Shrinker:
         """`told` is called with the runs spent and the best trial, before each run."""
         self.best = trial
         self.broken = broken
+        self._original = broken
         self.runs = 0
         #: when the best trial fails; later faults cannot be the cause
         self._end_us = trial.bad_us
@@ -134,7 +135,7 @@ class Shrinker:
         except InvalidInput:
             return False  # a job file needs the key that was left out
         broken = run.broken
-        if broken is None or broken.what != self.broken.what:
+        if broken is None or not broken.has_cause_of(self._original):
             return False
         self.best = trial
         self.broken = broken

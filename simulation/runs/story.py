@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
@@ -45,10 +46,40 @@ def tell_story(sim: SimCluster, breach: Breach, faults: Sequence[AnyFault], agai
             *tell_events(steps, faults, breach.time_s),
             f"  {breach.time_s:6.1f} s  the promise is broken",
         ],
+        _holders(record, breach.time_s),
         ["Who ran where:", *timeline(record, until_s)],
         [f"again: {command}" for command in again],
     ]
+    return _join(parts)
+
+
+def tell_workload(sim: SimCluster) -> list[str]:
+    """Return the lines about the hosts, the job files and the steps of a run so far; none if it has no steps."""
+    steps = [step for played in sim.plays for step in played.steps]
+    if not steps:
+        return []
+    hosts = ["The hosts:", *_hosts(sim, sim.now_s, sim.read_record())]
+    return _join([hosts, *_files(steps), ["The steps:", *tell_events(steps, (), sim.now_s)]]).splitlines()
+
+
+def _join(parts: Iterable[list[str]]) -> str:
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
+
+
+def _holders(record: Record, time_s: float) -> list[str]:
+    """Return a line for each host and job with processes at this time, with the sum of their resources."""
+    names = {job_id: job.name for job in record.jobs for job_id in job.ids}
+    held: dict[tuple[str, str], list[Process]] = {}
+    for process in record.processes:
+        if process.overlaps(time_s, time_s):
+            held.setdefault((process.host, names.get(process.job_id, process.job_id)), []).append(process)
+
+    lines = [f"Who holds the hosts at {time_s:.1f} s:"] if held else []
+    for (host, job), processes in sorted(held.items()):
+        thousandths = sum((Counter(process.amounts) for process in processes), Counter[str]())
+        amounts = ";".join(f"{name}:{amount / 1_000:g}" for name, amount in sorted(thousandths.items()))
+        lines.append(f"  {host}: {job} has {amounts} in {len(processes)} of its processes")
+    return lines
 
 
 def _hosts(sim: SimCluster, until_s: float, record: Record) -> Iterator[str]:
@@ -131,10 +162,12 @@ def _text_of(step: AnyStep, files: dict[str, dict[str, Any]]) -> str:
 
 
 def timeline(record: Record, until_s: float) -> list[str]:
-    """Draw each process up to this time as a bar, host by host. Of many processes, the latest are drawn."""
+    """Draw each process up to this time as a bar, host by host. Of many processes, those that still run or have
+    ended last are drawn."""
     names = {job_id: job.name for job in record.jobs for job_id in job.ids}
     processes = [process for process in record.processes if process.start_s <= until_s]
-    shown = sorted(processes[-MAX_ROWS:], key=lambda process: process.host)
+    latest = sorted(processes, key=lambda process: min(process.end_s, until_s))[-MAX_ROWS:]
+    shown = sorted(latest, key=lambda process: (process.host, process.start_s))
     labels = {process: f"{process.host} {_label(process, names.get(process.job_id, ''))}" for process in shown}
     if not labels:
         return ["  nothing has run"]
@@ -146,7 +179,7 @@ def timeline(record: Record, until_s: float) -> list[str]:
         f"  {label:{width}} {_bar(process, until_s)} {_fate(process, until_s)}" for process, label in labels.items()
     ]
     if len(processes) > len(shown):
-        lines.append(f"  ({len(processes) - len(shown)} earlier processes left out)")
+        lines.append(f"  ({len(processes) - len(shown)} other processes left out)")
     return lines
 
 

@@ -7,12 +7,13 @@ A plan is drawn as some kinds of fault and a seed, from which cluster/nemesis.py
 from __future__ import annotations
 
 import random
+import sys
 from collections.abc import Sequence
 
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.control import cleanup
-from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
@@ -24,6 +25,7 @@ from ..cluster.workload import AddAgent, AnyStep, DoChores, KillTask, RunJob, Tr
 from ..drawing.days import draw_guests
 from ..world.faults import EVICTIONS, KINDS, RandomFaults
 from ..world.plan import Plan
+from ..world.world import NotReached
 from .trial import CALM_BOUND_S
 
 SIM_SETTINGS = settings(
@@ -38,6 +40,12 @@ STRANDING_CHANCE = 0.35
 """Of an outage that is aimed at a task. Other faults, such as a failover, keep some of these from having an effect."""
 EVICTION_CHANCE = 0.3
 """Of each of the ways in which other people take a task away."""
+MACHINE_FAULTS_S = 60
+"""For how long a state machine's plan draws faults. Each example lasts at least this long."""
+STEP_GAPS_S = (0, 0.01, 1, 5, 10, 15)
+"""The time after a step of a state machine. Ten steps span most of the plan, and some steps still race each other."""
+STEADY_WITHIN_S = 60
+"""A scheduler that runs for ever may be in the middle of a launch when the time to settle is up."""
 
 
 def _draw_seeds(draw: st.DrawFn, count: int) -> tuple[int, ...]:
@@ -90,6 +98,8 @@ def fault_plans(
     current = recording.current
     if current is not None and (replayed := current.plan()) is not None:
         return replayed
+    if current is not None:
+        current.draws_faults = True
     order = RandomFaults(
         0,
         tuple(kinds),
@@ -151,13 +161,21 @@ def workloads(draw: st.DrawFn, *, max_steps: int = 5, within_s: float = 20.0) ->
     return found
 
 
+def _strand_more_often(plan: Plan) -> Plan:
+    """A state machine's example costs more than another one, so more of its examples must meet an unreachable task."""
+    (drawn,) = plan.faults()
+    assert isinstance(drawn, RandomFaults)
+    return Plan.of([replace(drawn, strands_a_task=drawn.strands_a_task or drawn.seed % 3 == 1)])
+
+
 class ClusterMachine(RuleBasedStateMachine):
     """Drives a simulated cluster with test operations in any order, under a random fault plan, and checks the
-    invariants throughout. Finally faults end, and all work must complete.
+    invariants throughout. Up to 15 s pass after each step, and an example lasts until the plan's minute is over.
+    Finally faults end, and all work must complete.
 
     Subclass it and add rules of your own; `self.sim` is the cluster. `make` builds the cluster; override it to add your
-    frameworks. At the end the batches of `submit` must be done, and nothing may run or wait any more. Check your own
-    frameworks in your `teardown`, after calling this one. Run it as `TestMine = MyMachine.TestCase` or by
+    frameworks. At the end the batches of `submit` must be done, and only tasks of your own frameworks may still run.
+    Check those frameworks in your `teardown`, after calling this one. Run it as `TestMine = MyMachine.TestCase` or by
     `run_state_machine_as_test` (see SIM_SETTINGS).
     """
 
@@ -165,6 +183,11 @@ class ClusterMachine(RuleBasedStateMachine):
     """The number of masters."""
     AGENTS = 3
     """The number of agents at the start."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._gap_rng = random.Random(0)
+        self._unrelated_error = sys.exception()
 
     def make(self, plan: Plan) -> SimCluster:
         """Build the initial cluster.
@@ -174,7 +197,7 @@ class ClusterMachine(RuleBasedStateMachine):
         """
         return cluster(self.AGENTS, plan=plan, masters=self.MASTERS, master={"offer_timeout_ms": 5_000})
 
-    @initialize(plan=fault_plans(max_faults=6))
+    @initialize(plan=fault_plans(max_faults=6, within_s=MACHINE_FAULTS_S).map(_strand_more_often))
     def begin(self, plan: Plan) -> None:
         """Start the cluster with a random fault plan.
 
@@ -183,7 +206,14 @@ class ClusterMachine(RuleBasedStateMachine):
         """
         if recording.current is not None:
             recording.current.drawn_steps = True
+        self._gap_rng.seed(repr(plan))
         self.sim = self.make(plan)
+
+    @invariant()
+    def pass_time_after_step(self) -> None:
+        """Advance virtual time. This is an invariant because hypothesis runs those after every step, while it leaves
+        most rules out of many examples."""
+        self.sim.run(self._gap_rng.choice(STEP_GAPS_S))
 
     @rule(seconds=st.sampled_from([0.1, 1.0, 5.0]))
     def let_pass(self, seconds: float) -> None:
@@ -264,8 +294,24 @@ class ClusterMachine(RuleBasedStateMachine):
         return found[number % len(found)] if found else None
 
     def teardown(self) -> None:
-        """Let all work complete. Skipped after an earlier failure, so that its error is the one reported."""
+        """Let the plan's remaining faults strike, end all faults, and let all work complete. If a step has failed,
+        raise that step's error again, so that no check of a subclass takes its place."""
+        __tracebackhide__ = True
+        error = sys.exception()
+        if error is not None and error is not self._unrelated_error:
+            raise error
         sim = getattr(self, "sim", None)
         if sim is None or sim.world.violation is not None:
             return
-        sim.settle(CALM_BOUND_S)
+
+        sim.run(max(0, MACHINE_FAULTS_S - sim.now_s))
+        try:
+            sim.settle(CALM_BOUND_S)
+        except NotReached as unsettled:
+            try:
+                sim.until(sim.is_steady, STEADY_WITHIN_S)
+            except NotReached:
+                raise unsettled from None
+        else:
+            return
+        sim.check()

@@ -6,6 +6,8 @@ bounded virtual time (as in TigerBeetle's VOPR: safety, then liveness). After ea
 
 from __future__ import annotations
 
+import re
+
 import msgspec
 from msgspec.structs import replace
 
@@ -189,6 +191,17 @@ class Broken(msgspec.Struct, frozen=True):
 
     what: str
     text: str
+
+    def has_cause_of(self, original: Broken) -> bool:
+        """Whether this is the same failure as `original`, as far as the two texts tell. One check has a wording for
+        each cause, so this text must have no word that the original lacks. Numbers, and ids with digits, may differ."""
+        return self.what == original.what and _plain_words(self.text) <= _plain_words(original.text)
+
+
+def _plain_words(text: str) -> set[str]:
+    """Return the words of the first line that have no digit."""
+    words = re.findall(r"[\w.-]+", text.partition("\n")[0])
+    return {word.rstrip(".") for word in words if not any(character.isdigit() for character in word)}
 
 
 class TrialRun:

@@ -19,6 +19,7 @@ from mesos_actor import (
     TaskState,
     reserve,
 )
+from mesos_actor.protocol import messages
 from mesos_actor.protocol.messages.agents import RegisterAgent, Registered
 from mesos_actor.protocol.messages.scheduler import Acknowledge, Kill, Offers, Rescind, Subscribe
 from mesos_actor.protocol.messages.values import FrameworkInfo
@@ -152,3 +153,8 @@ def test_a_master_offers_what_an_agent_has_registered() -> None:
     assert f"agent/{registered.agent_id}" in master.stored
     restarted = AgentHarness(agent.stored, resources="cpus:2;mem:512")
     assert restarted.actor.registration.agent_id == registered.agent_id
+
+
+def test_every_message_can_be_imported_from_the_module_that_the_guide_names() -> None:
+    assert {name: getattr(messages, name) for name in messages.MESSAGES} == messages.MESSAGES
+    assert not hasattr(messages, "NoSuchMessage")

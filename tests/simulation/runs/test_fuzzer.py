@@ -103,7 +103,9 @@ def test_a_failure_is_written_down_and_told(monkeypatch: pytest.MonkeyPatch, tmp
     assert any(line == "1 of 40 faults was needed:" for line in lines)
     assert any("agent0 is killed" in line and line.startswith("!!") for line in lines)
     assert f"again: mesos-actor replay {found.file}" in lines
-    assert len(lines) <= 24 and lines[-1] == f"the whole report: {Path(found.file).with_suffix('.txt')}"
+    workload = lines[lines.index("The hosts:") - 1 : lines.index("The steps:") + 1 + len(trial.work)]
+    assert any(line.endswith(".toml:") for line in workload)
+    assert len(lines) - len(workload) <= 24 and lines[-1] == f"the whole report: {Path(found.file).with_suffix('.txt')}"
 
 
 def test_no_fault_is_called_needed_if_shrinking_was_cut_short(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -219,7 +221,7 @@ def test_many_small_faults_shrink_to_one_that_does_the_same() -> None:
         return found
 
     faults = tuple(Delay("a", "b", nth, 250_000) for nth in range(4))
-    shrinker = Shrinker(Trial(faults=faults), Broken("late", ""), run=run)
+    shrinker = Shrinker(Trial(faults=faults), Broken("late", "late: by a second"), run=run)
 
     best = shrinker.shrink()
 

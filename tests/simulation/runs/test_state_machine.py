@@ -1,0 +1,126 @@
+"""A state machine that is written from the guide meets faults, accepts servers, and finds an author's mistakes."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+import pytest
+from hypothesis import Phase, seed, settings
+from hypothesis.stateful import invariant, run_state_machine_as_test
+
+from mesos_actor import Framework, LocalError, Offer, Resources, Status, TaskState, command_task
+from mesos_actor.simulation import recording
+from mesos_actor.testing import SIM_SETTINGS, ActorFailed, ClusterMachine, NotReached, Plan, SimCluster, cluster
+from tests.simulation.workloads import ONE_CPU, One
+
+pytestmark = pytest.mark.slow
+
+
+class Once(Framework):
+    """Runs three tasks of 10 s, and stops when each has ended or is unreachable."""
+
+    failover_timeout_s = 86_400
+
+    def __init__(self) -> None:
+        self.waiting = ["a", "b", "c"]
+        self.over: dict[str, TaskState] = {}
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        for offer in offers:
+            share = offer.resources.take(Resources.of(cpus=1, mem=32)) if self.waiting else None
+            self.accept(offer, [command_task(self.waiting.pop(), ["sleep", "10"], share)] if share else [], refuse_s=60)
+
+    def on_update(self, status: Status) -> None:
+        if status.state not in (TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING):
+            self.over[status.task_id] = status.state
+        if len(self.over) == 3:
+            self.stop()
+
+
+def search(machine: type[ClusterMachine], examples: int) -> None:
+    chosen = settings(
+        SIM_SETTINGS, max_examples=examples, stateful_step_count=10, database=None, phases=[Phase.generate]
+    )
+    run_state_machine_as_test(seed(1)(machine), settings=chosen)
+
+
+def begun(framework: Framework) -> ClusterMachine:
+    machine = ClusterMachine()
+    machine.MASTERS = 1
+    machine.begin(plan=Plan.of([]))
+    machine.sim.spawn(framework)
+    return machine
+
+
+def test_most_examples_meet_a_fault_and_many_an_unreachable_task() -> None:
+    counts = Counter[str]()
+
+    class Machine(ClusterMachine):
+        MASTERS = 1
+
+        def make(self, plan: Plan) -> SimCluster:
+            sim = super().make(plan)
+            self.once = sim.spawn(Once())
+            return sim
+
+        def teardown(self) -> None:
+            super().teardown()
+            counts["examples"] += 1
+            counts["fault"] += bool(self.sim.world.plan.met)
+            counts["unreachable"] += TaskState.UNREACHABLE in self.once.over.values()
+
+    search(Machine, examples=40)
+
+    assert counts["fault"] >= 0.8 * counts["examples"]
+    assert counts["unreachable"] >= 0.25 * counts["examples"]
+
+
+def test_a_server_may_run_for_ever() -> None:
+    machine = begun(One(command_task("server", ["sleep", "100000"], ONE_CPU)))
+    machine.submit(tasks=2, milliseconds=100)
+
+    machine.teardown()
+
+    assert [process.task_id for process in machine.sim.ledger() if process.works_at(machine.sim.now_s)] == ["server"]
+
+
+def test_a_server_excuses_no_batch_that_never_ends() -> None:
+    machine = begun(One(command_task("server", ["sleep", "100000"], ONE_CPU)))
+    machine.submit(tasks=1, milliseconds=100_000_000)
+
+    with pytest.raises(NotReached, match="after all went well"):
+        machine.teardown()
+
+
+def test_no_check_of_the_author_hides_the_error_of_a_callback(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Raises(Framework):
+        def on_offers(self, offers: Sequence[Offer]) -> None:
+            raise KeyError("the author's mistake")
+
+    class Machine(ClusterMachine):
+        @invariant()
+        def spawns(self) -> None:
+            self.sim.spawn(Raises())
+            self.sim.run(5)
+
+        def teardown(self) -> None:
+            super().teardown()
+            raise AssertionError("the work is not done")
+
+    monkeypatch.setattr(recording, "current", None)  # or the plugin would doubt this search, which ends at once
+    with pytest.raises(ActorFailed, match="the author's mistake"):
+        search(Machine, examples=1)
+
+
+def test_a_post_to_a_crashed_scheduler_raises() -> None:
+    sim = cluster()
+    scheduler = sim.spawn(Framework)
+    sim.run(1)
+    scheduler.crash()
+
+    with pytest.raises(LocalError, match="the run of Framework is over"):
+        scheduler.framework.post("lost")
+
+    scheduler.start()
+    scheduler.framework.post("heard")

@@ -305,8 +305,11 @@ SIGHTED = (
         "planner",
         "A running task's limit counts from now, so a planned start recedes and later jobs pass.",
         "actors.scheduling.planning",
-        old="end_us = occupant.since_us + occupant.time_limit_us",
-        new="end_us = self._now_us + occupant.time_limit_us",
+        old="1_000):\n            return end_by_limit_us(occupant, self._now_us)\n",
+        new=(
+            "1_000):\n            elapsed_us = 0 if occupant.is_preempted else self._now_us - occupant.since_us\n"
+            "            return end_by_limit_us(occupant, self._now_us) + elapsed_us\n"
+        ),
     ),
     Bug(
         "pool-above-max",

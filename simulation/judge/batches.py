@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import pairwise
 
+from .checkpoints import attempt_of
 from .demand import has_ended_as_asked, may_have_failed, succeeded
 from .facts import FRESH_S, IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, RECONNECT_S, REQUEUE_STATUS, Facts, Instance
 from .files import BatchFile, TaskSection, split_condition
@@ -134,7 +135,21 @@ def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
     away_s = sum(trouble.end_s - trouble.start_s for trouble in troubles)
     if facts.hosts[earlier.host].is_ephemeral and away_s >= REMOVAL_S:
         return False
+    if troubles and _may_have_lost_replacement(
+        facts, earlier, later, until_s=max(trouble.end_s for trouble in troubles)
+    ):
+        return False
     return bool(troubles) and is_only_away and is_back and earlier.end_s <= later.start_s
+
+
+def _may_have_lost_replacement(facts: Facts, earlier: Process, later: Process, until_s: float) -> bool:
+    """Whether an attempt between these two is in no ledger, and may have gone to a host in trouble before `until_s`."""
+    group = facts.shape_of(earlier)
+    assert isinstance(group, TaskSection)
+    if attempt_of(group, later.task_id) <= attempt_of(group, earlier.task_id) + 1:
+        return False
+    others = (host for host in facts.hosts if host != earlier.host)
+    return any(facts.troubles(host, earlier.start_s, until_s + RECONNECT_S) for host in others)
 
 
 def _has_met_lost_gpu(facts: Facts, attempt: Process) -> bool:
@@ -173,7 +188,9 @@ def _check_restarts(facts: Facts, instance: Instance, group: TaskSection, attemp
 
 def _has_outlived_host(facts: Facts, process: Process) -> bool:
     host = facts.hosts[process.host]
-    return "pool" in host.attributes and process.end_s >= host.ends_s - PATIENCE_S and not process.has_succeeded
+    if process.has_succeeded or process.ended_by is EndedBy.PREEMPTION:
+        return False
+    return "pool" in host.attributes and process.end_s >= host.ends_s - PATIENCE_S
 
 
 def _is_from_hosts_start(facts: Facts, process: Process) -> bool:

@@ -26,14 +26,14 @@ def check_checkpoints(facts: Facts) -> Iterator[Breach]:
 
 
 def _lacks(group: TaskSection, process: Process, earlier: Process) -> bool:
-    is_earlier = _attempt_of(group, earlier.task_id) < _attempt_of(group, process.task_id)
+    is_earlier = attempt_of(group, earlier.task_id) < attempt_of(group, process.task_id)
     if earlier.start_s >= process.start_s or not is_earlier:
         return False
     is_of_line = group.gang or earlier.index == process.index
     return is_of_line and process.inherited.get((earlier.job_id, earlier.task_id), 0) < earlier.end_s
 
 
-def _attempt_of(group: TaskSection, task_id: str) -> int:
+def attempt_of(group: TaskSection, task_id: str) -> int:
     """A task's id is GROUP.INDEX, and from the second attempt on GROUP.INDEX.ATTEMPT."""
     return int(task_id.removeprefix(f"{group.name}.").partition(".")[2] or 0)
 
@@ -45,7 +45,7 @@ def _is_of_line(group: TaskSection, index: int, task_id: str) -> bool:
 def _holders(facts: Facts, job: JobTrace, group: TaskSection, index: int, from_s: float, to_s: float) -> set[str]:
     """Return the hosts that may have the instance's newest checkpoint at some time in between."""
     processes = [process for process in facts.of_group(job, group) if _is_of_line(group, index, process.task_id)]
-    started = [_attempt_of(group, process.task_id) for process in processes if process.start_s <= from_s]
+    started = [attempt_of(group, process.task_id) for process in processes if process.start_s <= from_s]
     runs = (CheckpointSite(process.job_id, process.task_id, process.host, process.start_s) for process in processes)
 
     holders = set()
@@ -53,7 +53,7 @@ def _holders(facts: Facts, job: JobTrace, group: TaskSection, index: int, from_s
         if site.time_s > to_s or not _is_of_line(group, index, site.task_id):
             continue
         if site.job_id in job.ids:
-            is_newest = _attempt_of(group, site.task_id) >= max(started, default=0)
+            is_newest = attempt_of(group, site.task_id) >= max(started, default=0)
         else:
             is_newest = job.inherits_checkpoints and not started
         if is_newest:

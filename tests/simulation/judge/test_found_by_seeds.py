@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.simulation.drawing.job_files import command
+from mesos_actor.simulation.judge.files import BatchFile
 from mesos_actor.simulation.judge.promises import Promise
-from mesos_actor.simulation.judge.record import NEVER, EndedBy
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process
 from mesos_actor.simulation.judge.verdict import judge
 from mesos_actor.testing import workload
 from tests.simulation.judge.scenes import POOL, batch, hosts, runs_of, service
@@ -241,3 +242,39 @@ def test_a_waiting_copy_does_not_take_the_quota_that_a_preemption_has_freed(cpus
 
     sim.run(50)
     assert sim.breaches() == []
+
+
+def test_a_replacement_that_was_lost_before_its_start_still_replaces_a_success() -> None:
+    sim = hosts("cpus:1")
+    sim.play([batch(0, "job", 30), workload.AddAgent(5 * SECOND_US)])
+    sim.faults.isolate("agent0", at_s=20, for_s=35)
+    sim.faults.crash("agent1", at_s=45.4, machine=True, restart_after_s=100)
+    sim.run(120)
+    record = sim.read_record()
+    first = record.processes[0]
+    third = replace(first, task_id="t.0.2", start_s=80, end_s=110)
+    second = replace(third, task_id="t.0.1")
+
+    def promises(*attempts: Process) -> set[Promise]:
+        return {breach.promise for breach in judge(replace(record, processes=list(attempts)))}
+
+    assert Promise.SUCCESS_COUNTS_ONCE not in promises(first, third)
+    assert Promise.SUCCESS_COUNTS_ONCE in promises(first, second)
+
+
+def test_a_task_that_is_preempted_on_rented_hosts_has_outlived_none() -> None:
+    sim = hosts()
+    sim.play([workload.ApplyPool(0, POOL | {"lifetime": "70s"}), batch(1, "long", 300, retries=3)])
+    sim.run(400)
+    record = sim.read_record()
+    (job,) = record.jobs
+    assert isinstance(job.file, BatchFile)
+    no_retries = replace(job.file, task=(replace(job.file.task[0], retries=0),))
+    stricter = replace(job, versions=[replace(job.versions[0], file=no_retries)])
+
+    def has_outlived(ended_by: EndedBy) -> bool:
+        attempts = [replace(process, ended_by=ended_by) for process in record.processes]
+        return any("outlived" in breach.text for breach in judge(replace(record, jobs=[stricter], processes=attempts)))
+
+    assert has_outlived(EndedBy.DRAIN)
+    assert not has_outlived(EndedBy.PREEMPTION)

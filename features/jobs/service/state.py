@@ -266,8 +266,10 @@ class ServiceState(DesiredService):
         if stop_first and not self._may_replace(copy):
             return
 
-        if stop_first and not copy.task_id and self._has_firm_slots_occupied():
-            copy.room = None  # the update has not stopped this extra instance, so it is owed nothing
+        if stop_first and not copy.task_id and copy.room is not None and self._has_firm_slots_occupied():
+            # The update has not stopped this extra instance, so nothing is kept for it. Its successor still goes before
+            # the queue, because the update waits for that successor.
+            copy.room.agent_id = AgentId("")
         copy.successor = Successor(since_us=now_us, is_alone=stop_first)
         self._persist(copy)
         if stop_first:

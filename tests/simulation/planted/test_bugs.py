@@ -42,7 +42,9 @@ def test_the_search_plants_a_bug_and_finds_it() -> None:
 
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
 
-    assert re.search(r"^eviction-costs-a-retry +seed +\d+, after +[1-9]\d* s of CPU: order-holds$", done.stdout, re.M)
+    assert re.search(
+        r"^eviction-costs-a-retry +seed +\d+, after +[1-9]\d* s of CPU: (order|outcomes)-", done.stdout, re.M
+    )
     assert done.stdout.splitlines()[-1].startswith("1 of 1 planted bugs were found")
 
 

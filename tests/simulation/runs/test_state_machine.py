@@ -32,7 +32,7 @@ class Once(Framework):
             self.accept(offer, [command_task(self.waiting.pop(), ["sleep", "10"], share)] if share else [], refuse_s=60)
 
     def on_update(self, status: Status) -> None:
-        if status.state not in (TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING):
+        if status.state not in (TaskState.STAGING, TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING):
             self.over[status.task_id] = status.state
         if len(self.over) == 3:
             self.stop()

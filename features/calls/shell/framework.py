@@ -62,8 +62,6 @@ UNREACHABLE_TIMER = "unreachable/"
 UNREACHABLE_RECHECK_S = 120.0
 """Calls wait for an unreachable agent for `Status.patience_ms`, and again this long while its loss is in doubt. The
 master itself never ends the tasks of a dead host."""
-COPY_SHARE = Resources.of(mem=1)
-"""A copy of kept values starts no process, and so does not wait for a cpu."""
 TICK = "tick"
 TERMINATED = "the call was terminated"
 _QUESTIONS = msgspec.msgpack.Decoder(Question)
@@ -440,7 +438,7 @@ class CallableFramework(BuiltInFramework):
                 break
             is_copy = call.content.is_copy
             worker, rest = self.workers.with_free_slot(offer.agent_id, free, is_copy)
-            share = rest.take(COPY_SHARE if is_copy else self.share)
+            share = rest.take(self.workers.share_of_copy(call, self.share, offer) if is_copy else self.share)
             if worker is None or share is None:
                 break
             data = self.values.data_of(call)

@@ -17,11 +17,12 @@ from msgspec.structs import replace
 from ....actors.framework import Framework
 from ....protocol.errors import LocalError
 from ....protocol.ids import AgentId, ExecutorId
-from ....protocol.messages.values import ExecutorInfo, Status
+from ....protocol.messages.values import ExecutorInfo, Offer, Status
 from ....protocol.resources.bundle import Resources
 from ..environment import with_modules
 from ..lane import Request
-from .state import Worker, is_leaving
+from ..values import size_of
+from .state import Call, Worker, is_leaving
 from .wire import ADDRESS, RELAYED, RETIRE, LaneAddress
 
 TICK_S = 0.5
@@ -146,6 +147,10 @@ NEEDED_TICKS = 10
 """A worker that stays for its kept values is looked at again after this many ticks."""
 MAX_RETIRE_REQUESTS = 10
 """A worker is forgotten after this many requests to exit. It then ends with the framework."""
+COPY_SHARE = Resources.of(mem=1)
+"""A copy of kept values starts no process, and so does not wait for a cpu."""
+WORKER_DISK_MIB = 100
+"""What a worker in an image may write beside the values that it copies."""
 
 
 class Workers:
@@ -194,6 +199,8 @@ class Workers:
         for worker in self._by_agent.get(agent_id, {}).values():
             has_gpus = worker.info.resources.scalar("gpus") == wanted.scalar("gpus")
             is_usable = not (worker.is_gone or self._is_outdated(worker)) and (has_gpus or for_copy)
+            if for_copy and worker.info.command.image and (worker.kept or worker.busy):
+                continue  # its disk limit would have to cover its own files too
             if len(worker.busy) < self._slots and is_usable:
                 return worker, free
 
@@ -204,6 +211,14 @@ class Workers:
             return None, free
         info = replace(self._pattern, executor_id=ExecutorId(f"calls-{self._made}"), resources=part)
         return Worker(agent_id, info), free - part
+
+    def share_of_copy(self, copy: Call, call_share: Resources, offer: Offer) -> Resources:
+        """Return the resources of a copy. In an image, the values count towards the worker's disk limit. A team's
+        default for that limit follows the memory, of which a copy has next to none."""
+        if not (self._pattern.command.image and offer.resources.disk_bytes()):
+            return COPY_SHARE
+        needed_mib = (size_of(copy.content.kept) >> 20) + WORKER_DISK_MIB
+        return COPY_SHARE + Resources.of(disk=max(needed_mib, call_share.disk_bytes() >> 20))
 
     def occupy(self, worker: Worker, task_id: str) -> None:
         """Give a slot to a task, and add the worker to the table if it is new."""

@@ -316,7 +316,7 @@ class CallableFramework(BuiltInFramework):
     def _kill_unwanted(self) -> None:
         tasks = {call.number: task_id for task_id, call in self.launched.items()}
         for number in list(self.to_kill):
-            if self.waiting.pop(number, None):
+            if self.waiting.pop(number, None) or self.values.blocked.pop(number, None):
                 self.settle(number, (), TERMINATED)
             elif task_id := tasks.get(number) or self.lane_tasks.isolate(number):
                 self.kill(task_id, grace_s=self.to_kill.pop(number))
@@ -344,10 +344,11 @@ class CallableFramework(BuiltInFramework):
             self.stop()
 
     def _has_unfinished_calls(self) -> bool:
-        """A copy of kept values does not count, since those end with the executor."""
-        if self.deferred or self.values.blocked or self.lost_calls or self.reads.busy() or self.lane_tasks.busy():
+        """The scheduler's own calls do not count, since kept values end with the executor."""
+        if self.deferred or self.lost_calls or self.reads.busy() or self.lane_tasks.busy():
             return True
-        return any(not call.content.is_copy for call in chain(self.waiting.values(), self.launched.values()))
+        calls = chain(self.waiting.values(), self.launched.values(), self.values.blocked.values())
+        return any(call.number >= 0 for call in calls)
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.tell_id(framework_id)

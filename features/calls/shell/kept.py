@@ -36,6 +36,7 @@ MAX_COPIED_PARTS = 1_000
 MAX_RELEASED_PARTS = 1_000
 """Of one message to a holder."""
 COPY_AGAIN_S = 30.0
+"""After this time, a copy that has failed or has found no host is planned anew."""
 SILENT_TICKS = 30
 """A holder asks every two seconds which parts to keep. After 15 s without that, nothing relies on the holder."""
 LOST_TICKS = 600
@@ -348,8 +349,10 @@ class KeptValues:
 
     def copy_from(self, worker: Worker) -> None:
         """Queue a call that copies parts from a leaving worker, if it has the only copies and no such call exists."""
-        is_due = self._framework.now_s >= worker.copy_due_s and worker not in self._copied_from.values()
-        if not (is_due and worker.can_serve_parts(SILENT_TICKS)):
+        if self._framework.now_s < worker.copy_due_s:
+            return
+        self._withdraw_copy(worker)
+        if worker in self._copied_from.values() or not worker.can_serve_parts(SILENT_TICKS):
             return
 
         blocks = []
@@ -363,7 +366,16 @@ class KeptValues:
             content = CallContent(Parcel(manifest, tuple(blocks)), is_copy=True)
             call = Call(next(self._numbers), content)
             self._copied_from[call.number] = worker
+            worker.copy_due_s = self._framework.now_s + COPY_AGAIN_S
             self._scheduler.requeue(call)
+
+    def _withdraw_copy(self, worker: Worker) -> None:
+        """Forget a worker's copy that has found no host. It keeps parts alive that the program may have dropped."""
+        waiting = self._scheduler.waiting
+        for number, source in list(self._copied_from.items()):
+            if source is worker and number in waiting and not waiting[number].starts:
+                del waiting[number]
+                del self._copied_from[number]
 
 
 def _is_in_doubt(worker: Worker, call: Call) -> bool:

@@ -103,6 +103,20 @@ def test_a_drain_moves_the_values_although_all_other_cpus_are_busy() -> None:
     assert not world.use(*values)
 
 
+def test_a_drain_that_finds_no_other_host_ends_when_the_values_are_dropped() -> None:
+    world = World(agents=1)
+    value = world.keep()
+    (holder,) = world.holders()
+    drain(world.sim, 0)
+    world.sim.run(100)
+    host = world.sim.leader.cluster.agents[holder.agent.agent_id]
+    assert not host.drained
+
+    del world.handles[value]
+
+    world.sim.until(lambda: host.drained, within_s=kept.COPY_AGAIN_S + 10)
+
+
 @pytest.mark.parametrize("loss", ["worker", "power"])
 @pytest.mark.parametrize(
     ("retries", "function", "said"), [(1, b"f", ""), (1, RANDOM, "another value"), (0, b"f", "with retries=")]
@@ -172,3 +186,22 @@ def test_a_shutdown_settles_the_calls_that_wait_for_a_lost_value(closing: Closin
 
     world.sim.until(lambda: world.framework.run_has_ended)
     assert bool(world.errors[number]) == closing.drop
+
+
+@pytest.mark.parametrize("is_terminated", [False, True])
+def test_nothing_waits_for_a_lost_value_that_no_call_wants_any_more(is_terminated: bool) -> None:
+    world = World(retries=1)
+    value = world.submit_with([], keeps=True, took_us=50 * SECOND_US)
+    world.finish()
+    world.kill_holders()
+    number = world.submit_with([value], keeps=False)
+    world.sim.until(lambda: number in world.framework.values.blocked)
+
+    if is_terminated:
+        world.terminate(number)
+    else:
+        world.cancel(number)
+    world.post(Closing(drop=False))
+
+    world.sim.until(lambda: world.framework.run_has_ended, within_s=20)
+    assert world.errors[number]

@@ -70,7 +70,7 @@ def test_most_examples_meet_a_fault_and_many_an_unreachable_task() -> None:
             counts["fault"] += bool(self.sim.world.plan.met)
             counts["unreachable"] += TaskState.UNREACHABLE in self.once.over.values()
 
-    search(Machine, examples=40)
+    search(Machine, examples=100)
 
     assert counts["fault"] >= 0.8 * counts["examples"]
     assert counts["unreachable"] >= 0.25 * counts["examples"]

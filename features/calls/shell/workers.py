@@ -199,7 +199,7 @@ class Workers:
         for worker in self._by_agent.get(agent_id, {}).values():
             has_gpus = worker.info.resources.scalar("gpus") == wanted.scalar("gpus")
             is_usable = not (worker.is_gone or self._is_outdated(worker)) and (has_gpus or for_copy)
-            if for_copy and worker.info.command.image and (worker.kept or worker.busy):
+            if for_copy and self._has_values_in_sandbox() and (worker.kept or worker.busy):
                 continue  # its disk limit would have to cover its own files too
             if len(worker.busy) < self._slots and is_usable:
                 return worker, free
@@ -212,10 +212,15 @@ class Workers:
         info = replace(self._pattern, executor_id=ExecutorId(f"calls-{self._made}"), resources=part)
         return Worker(agent_id, info), free - part
 
+    def _has_values_in_sandbox(self) -> bool:
+        """A member's temporary directories are parts of the sandbox too."""
+        command = self._pattern.command
+        return bool(command.image) or command.env.get("XDG_CACHE_HOME", "").startswith(("/tmp", "/var/tmp"))
+
     def share_of_copy(self, copy: Call, call_share: Resources, offer: Offer) -> Resources:
-        """Return the resources of a copy. In an image, the values count towards the worker's disk limit. A team's
+        """Return the resources of a copy. In its sandbox, the values count towards the worker's disk limit. A team's
         default for that limit follows the memory, of which a copy has next to none."""
-        if not (self._pattern.command.image and offer.resources.disk_bytes()):
+        if not (self._has_values_in_sandbox() and offer.resources.disk_bytes()):
             return COPY_SHARE
         needed_mib = (size_of(copy.content.kept) >> 20) + WORKER_DISK_MIB
         return COPY_SHARE + Resources.of(disk=max(needed_mib, call_share.disk_bytes() >> 20))

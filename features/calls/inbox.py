@@ -55,8 +55,16 @@ MAX_SPARE_PARTS = 4_096
 """Spare parts beyond these limits go before the next fetch. So a value of any size stays from one call to the next."""
 MAX_POLLED_PINS = 1_000
 """One poll names so many pinned parts, and the next poll the following ones."""
-MISSING = "the sender no longer has the call's large values"
-SILENT = "the sender of the call's large values does not answer"
+
+
+class Undelivered(str):
+    """The text of a fetch's error whose cause is in the sender, and not on this host."""
+
+    __slots__ = ()
+
+
+MISSING = Undelivered("the sender no longer has the call's large values")
+SILENT = Undelivered("the sender of the call's large values does not answer")
 
 
 class Store(Protocol):

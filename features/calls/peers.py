@@ -13,7 +13,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from .inbox import Inbox, Source
+from .inbox import MISSING, Inbox, Source, Undelivered
 from .values import Answer, Holder, Manifest, Question
 
 MAX_HOLDERS = 8
@@ -23,8 +23,16 @@ HOLDER_PATIENCE_S = 15.0
 """A holder that has sent nothing for this long is given up, and the scheduler decides what happens to the call."""
 _ANSWERS = msgspec.msgpack.Decoder(Answer)
 
-OnGathered = Callable[[str, str], None]
-"""Called with an error, which is empty if all parts have come, and with the key of the holder that it concerns."""
+
+class Unfetched(msgspec.Struct, frozen=True):
+    """The holder with this key has not answered, or lacks a part."""
+
+    key: str
+    is_missing: bool
+
+
+OnGathered = Callable[[str, Unfetched | None], None]
+"""Called with an error, which is empty if all parts have come; and with the holder, if that has caused the error."""
 
 
 class PeerDialer(Protocol):
@@ -101,13 +109,14 @@ class Peers:
 
         if not gathering.begun:
             del self._gatherings[task_id]
-            gathering.on_gathered("", "")
+            gathering.on_gathered("", None)
 
     def _on_ready(self, task_id: str, holder: Holder, error: str) -> None:
         gathering = self._gatherings[task_id]
         if error:
             self.cancel(task_id)
-            gathering.on_gathered(error, holder.key)
+            unfetched = Unfetched(holder.key, is_missing=error is MISSING) if isinstance(error, Undelivered) else None
+            gathering.on_gathered(error, unfetched)
             return
 
         self._inbox.pin(holder.parts, self._submitter, self._clock())

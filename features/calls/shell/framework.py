@@ -36,6 +36,7 @@ from ....protocol.validation.hosts import MAX_CUT_OFFS
 from ...jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion
 from ..environment import BUILDING, image_hint
 from ..lane import MAX_WINDOW_CALLS, Reply
+from ..peers import Unfetched
 from ..values import Parcel, Poll, Question
 from . import wire
 from .content import CallContent
@@ -605,7 +606,7 @@ class CallableFramework(BuiltInFramework):
             self.lose(call, status)
 
     def _on_unfetched(self, call: Call, status: Status) -> None:
-        self.values.on_unfetched(call, msgspec.msgpack.decode(status.data[1:], type=wire.Unfetched))
+        self.values.on_unfetched(call, msgspec.msgpack.decode(status.data[1:], type=Unfetched))
         if call.starts >= MAX_STARTS:
             self.settle(call.number, (), self.values.describe_unfetched(call))
         else:

@@ -21,6 +21,7 @@ import msgspec
 
 from ....actors.built_in_framework import BuiltInFramework
 from ....protocol.ids import AgentId
+from ..peers import Unfetched
 from ..values import MAX_VALUE_BYTES, Block, Handle, Holder, Manifest, Parcel, Part, Poll, Released, size_of
 from . import wire
 from .content import CallContent
@@ -213,7 +214,7 @@ class KeptValues:
             handles.append(Handle(Parcel(value.manifest, own_blocks, value.needs_credential)))
         self._scheduler.submitter.settle_with(call.number, handles if kept.is_list else handles[0], None)
 
-    def on_unfetched(self, call: Call, unfetched: wire.Unfetched) -> None:
+    def on_unfetched(self, call: Call, unfetched: Unfetched) -> None:
         """Note that a call's worker has not got its parts from one of the holders."""
         for worker in call.sources:
             if worker.reader is None or worker.reader.key != unfetched.key:
@@ -276,7 +277,10 @@ class KeptValues:
             elif not all(part.digest in self._blocks for part in lost):
                 self._fail(call, FOREIGN)
             elif problem := next(filter(None, map(self._problem_of, lost)), ""):
-                self._fail(call, problem if problem.startswith(LOST) else f"{LOST}; {problem}")
+                if call.number in self._recomputed:
+                    self._end_recomputation(call.number, problem)
+                else:
+                    self._fail(call, f"{LOST}; {problem}")
             else:
                 self.blocked[call.number] = call
                 waiters = [self._recompute(part) for part in lost]
@@ -310,11 +314,12 @@ class KeptValues:
             source.copy_due_s = self._framework.now_s + (COPY_AGAIN_S if error else 0)
             if error:
                 self._scheduler.submitter.tell(f"kept values cannot leave agent {source.agent_id} yet: {error}")
-            return
+        else:
+            self._end_recomputation(number, error and f"the value's call ran again, but {error}")
 
+    def _end_recomputation(self, number: int, problem: str) -> None:
         lineage = self._recomputed.pop(number)
-        if error:
-            lineage.problem = error if error.startswith(LOST) else f"the value's call ran again, but {error}"
+        lineage.problem = problem
         waiters = lineage.waiters or []
         lineage.waiters = None
         for waiter in reversed(waiters):

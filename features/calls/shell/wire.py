@@ -146,13 +146,6 @@ class Kept(msgspec.Struct, frozen=True):
     address: LaneAddress = LaneAddress()
 
 
-class Unfetched(msgspec.Struct, frozen=True):
-    """The holder with this key has not answered, or lacks a part."""
-
-    key: str
-    is_missing: bool
-
-
 class Failure(msgspec.Struct, frozen=True):
     """An exception that a call raised. `pickled` is empty when it could not be pickled."""
 

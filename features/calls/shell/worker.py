@@ -38,9 +38,9 @@ from ....runtime.credentials import secrets_with_key
 from ....runtime.session import run_executor
 from ....transport.lane import MAX_READER_FRAMES, LaneDialer, ReadableLaneListener
 from ....transport.routing.routes import Routes
-from ..inbox import MISSING, SILENT, Inbox, Source
+from ..inbox import Inbox, Source
 from ..lane import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, OVERDUE_S, Payload, Receiver, Reply, Request
-from ..peers import PeerFrame, Peers
+from ..peers import PeerFrame, Peers, Unfetched
 from ..values import Answer, Manifest, Question, Read
 from . import wire
 from .bootstrap import problems
@@ -457,9 +457,8 @@ class CallableExecutor(Executor):
         with contextlib.suppress(LocalError):  # the run is over, or its queue is full and the piece is read again
             self.post(frame)
 
-    def _on_gathered(self, task_id: TaskId, call: CallData, error: str, holder_key: str) -> None:
-        if error in (MISSING, SILENT):
-            unfetched = wire.Unfetched(holder_key, is_missing=error == MISSING)
+    def _on_gathered(self, task_id: TaskId, call: CallData, error: str, unfetched: Unfetched | None) -> None:
+        if unfetched is not None:
             self.on_posted(CallOutcome(task_id, wire.UNFETCHED + msgspec.msgpack.encode(unfetched), error))
         elif error:
             self._fail(task_id, error)

@@ -18,7 +18,7 @@ from typing import Any
 from msgspec.msgpack import decode, encode
 
 from ....actors.executor import Executor, ExecutorActor
-from ....features.calls.inbox import MISSING, Inbox, Source
+from ....features.calls.inbox import Inbox, Source
 from ....features.calls.lane import (
     MAX_FRAME_BYTES,
     OVERDUE_S,
@@ -29,7 +29,7 @@ from ....features.calls.lane import (
     Request,
     entry_end,
 )
-from ....features.calls.peers import PeerFrame, Peers
+from ....features.calls.peers import PeerFrame, Peers, Unfetched
 from ....features.calls.shell import wire
 from ....features.calls.shell.content import CallContent
 from ....features.calls.shell.framework import CallableFramework, Cancelled, Closing, Submitted, Terminate
@@ -481,9 +481,8 @@ class SimValues:
     def gather(self, task_id: str, call: wire.CallData, then: Callable[[], None]) -> None:
         """Fetch a call's kept parts and call `then`, or end its task."""
 
-        def on_gathered(error: str, key: str) -> None:
+        def on_gathered(error: str, unfetched: Unfetched | None) -> None:
             if error:
-                unfetched = wire.Unfetched(key, is_missing=error == MISSING)
                 self._worker.end(task_id, TaskState.FAILED, wire.UNFETCHED + encode(unfetched))
             elif call.is_copy:
                 self._worker.end(

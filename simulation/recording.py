@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from ..protocol.task_state import TaskState
 from .cluster.cluster import SimCluster
 from .cluster.workload import AnyStep
 from .world.faults import AnyFault
@@ -17,6 +18,8 @@ from .world.plan import Plan
 
 MAX_KEPT = 4
 """Number of a test's latest clusters that are kept for inspection after a failure."""
+_WITHOUT_LAUNCH = (TaskState.ERROR, TaskState.DROPPED, TaskState.UNKNOWN)
+"""A scheduler also hears these states of a task that no host has got."""
 
 
 class Recording:
@@ -62,15 +65,16 @@ class Recording:
         if self.draws_faults and not self._has_met_fault:
             sentences.append("No example met a fault. Give the plan to `cluster`, and let time pass before `calm`.")
         if self.draws_faults and self._has_scheduler and not self._has_launched:
-            sentences.append("In no example did your scheduler launch a task. Check that its tasks fit the hosts.")
+            sentences.append("In no example did your scheduler launch a task. Check that its tasks are valid and fit.")
         return sentences
 
     def _sum_up(self) -> None:
         for sim in self.sims if self.draws_faults else ():
             schedulers = sim.own_frameworks
+            states = (status.state for scheduler in schedulers for status in scheduler.statuses)
             self._has_met_fault |= bool(sim.world.plan.met)
             self._has_scheduler |= bool(schedulers)
-            self._has_launched |= any(scheduler.statuses for scheduler in schedulers)
+            self._has_launched |= any(state not in _WITHOUT_LAUNCH for state in states)
 
     def plan(self) -> Plan | None:
         """The faults of the file that is replayed."""

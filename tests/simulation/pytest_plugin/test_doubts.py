@@ -28,8 +28,14 @@ def test_it(sim):
 """
 SEARCH = """
 from hypothesis import given, settings
-from mesos_actor import Framework
+from mesos_actor import Framework, Resources, command_task
 from mesos_actor.testing import SIM_SETTINGS, cluster, fault_plans, workload
+
+
+class Greedy(Framework):
+    def on_offers(self, offers):
+        self.accept(offers[0], [command_task(offers[0].offer_id, "true", Resources.of(cpus=99, mem=32))])
+        self.decline(offers[1:])
 
 
 @settings(SIM_SETTINGS, max_examples=5, database=None, derandomize=True)
@@ -78,6 +84,7 @@ def test_a_replay_that_passes_names_the_changed_file(pytester: pytest.Pytester) 
     [
         ("", "", ["No example met a fault"]),
         ("plan=plan", "sim.spawn(Framework())", ["In no example did your scheduler launch a task"]),
+        ("plan=plan", "sim.spawn(Greedy())", ["In no example did your scheduler launch a task"]),
         ("plan=plan", "sim.play([workload.RunJob(0, workload.sleepers(2, 5), attached=True)])", []),
     ],
 )

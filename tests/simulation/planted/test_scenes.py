@@ -11,13 +11,16 @@ from functools import cache, partial
 import pytest
 
 from mesos_actor.simulation.cluster.cluster import UnfitJob
-from mesos_actor.testing import SimCluster
+from mesos_actor.testing import ActorFailed, SimCluster
 from tests.raft.faults import Trial, setting
 from tests.raft.wild import run_wild, weather
 from tests.simulation.planted import job_scenes, outage_scenes
 from tests.simulation.planted.bugs import OF_CHECKPOINTS, OF_EXECUTORS, OF_STORES, PLANTABLE
 from tests.simulation.planted.interface_runs import FURTHER_SEEDS, WITNESSES, Witness, broken_invariant
 from tests.simulation.planted.loaded import plant_in_this_process
+
+MISFITS = (NameError, AttributeError, TypeError)
+"""A bug whose text no longer fits the code around it raises one of these, which is not the harm that it stands for."""
 
 
 def first_error(play: Callable[[int], object], first_seed: int, seeds: int) -> str:
@@ -47,6 +50,8 @@ def harm_in(scene: Callable[[], SimCluster]) -> str:
     except UnfitJob:
         raise
     except AssertionError as error:
+        if isinstance(error.__cause__, MISFITS):
+            raise
         return repr(error)
     return ""
 
@@ -74,6 +79,15 @@ def test_a_scene_comes_to_harm_only_with_its_bug(name: str, monkeypatch: pytest.
     plant_in_this_process(PLANTABLE[name], monkeypatch)
 
     assert harm_in(job_scenes.SCENES[name]), "write the bug anew, so that users would suffer the same"
+
+
+@pytest.mark.slow
+def test_a_bug_that_uses_a_former_name_shows_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
+    bug = PLANTABLE["eviction-costs-a-retry"]
+    plant_in_this_process(bug._replace(new="elif former_name:"), monkeypatch)
+
+    with pytest.raises(ActorFailed, match="former_name"):
+        harm_in(job_scenes.SCENES[bug.name])
 
 
 @pytest.mark.slow

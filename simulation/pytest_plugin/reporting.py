@@ -73,6 +73,8 @@ class Failure:
             workload = [] if self._recording.drawn_steps else tell_workload(self._sim)
             text = _words(self._error)
             lines = [tell(world, text, met(world.plan), drawn=drawn, workload=workload, again=[again], file=file)]
+        if self._recording.drawn_steps:  # no file knows this run, so nothing can explain later why the steps pass
+            lines.append(Origin.of_process(self._item.config.rootpath, ()).advise_on_sets())
         if _broken(self._error).what in ("outcome", "liveness"):  # any other error names its cause itself
             lines[:0] = _describe_failed_task(self._sim)
         if unmet := world.plan.unmet():

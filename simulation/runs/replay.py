@@ -48,12 +48,14 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         changed = [name for name, digest in self.sources.items() if now.sources.get(name) != digest]
         sentences = [f"{name} has changed since." for name in changed]
         if now.string_hash != self.string_hash:
-            advice = f"PYTHONHASHSEED={self.hash_seed}" if self.hash_seed else "several values of PYTHONHASHSEED"
-            sentences.append(
-                "Strings have other hashes in this process, so a set of strings has another order. If your code loops "
-                f"over a set or pops from one, replay with {advice}, and then sort that set."
-            )
+            cause = "Strings have other hashes in this process, so a set of strings has another order."
+            sentences.append(f"{cause} {self.advise_on_sets()}")
         return sentences
+
+    def advise_on_sets(self) -> str:
+        """Return a sentence that says how to get this process's order of sets again."""
+        hashes = f"PYTHONHASHSEED={self.hash_seed}" if self.hash_seed else "several values of PYTHONHASHSEED"
+        return f"If your code loops over a set or pops from one, replay with {hashes}, and then sort that set."
 
 
 def _digest_of(file: Path) -> str:

@@ -221,6 +221,7 @@ TestMachine.settings = settings(
     result.stdout.fnmatch_lines(
         ["*state.submit(*", "*Captured simulation call*", "No fault was needed.", "again: by the steps of the *"]
     )
+    result.stdout.fnmatch_lines(["again: by the steps*", "If your code loops over a set*PYTHONHASHSEED*"])
     assert not (pytester.path / ".sim-failures").exists()
 
 

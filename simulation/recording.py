@@ -18,8 +18,8 @@ from .world.plan import Plan
 
 MAX_KEPT = 4
 """Number of a test's latest clusters that are kept for inspection after a failure."""
-_WITHOUT_LAUNCH = (TaskState.ERROR, TaskState.DROPPED, TaskState.UNKNOWN)
-"""A scheduler also hears these states of a task that no host has got."""
+_LAUNCHED = (TaskState.STARTING, TaskState.RUNNING, TaskState.FINISHED, TaskState.FAILED)
+"""A scheduler may hear the other states also of a task that no host has got."""
 
 
 class Recording:
@@ -74,7 +74,7 @@ class Recording:
             states = (status.state for scheduler in schedulers for status in scheduler.statuses)
             self._has_met_fault |= bool(sim.world.plan.met)
             self._has_scheduler |= bool(schedulers)
-            self._has_launched |= any(state not in _WITHOUT_LAUNCH for state in states)
+            self._has_launched |= any(state in _LAUNCHED for state in states)
 
     def plan(self) -> Plan | None:
         """The faults of the file that is replayed."""

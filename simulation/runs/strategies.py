@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
@@ -19,7 +20,7 @@ from msgspec.structs import replace
 from ...actors.actor import SECOND_US
 from .. import recording
 from ..build import cluster
-from ..cluster.cluster import SimCluster
+from ..cluster.cluster import MAX_UNREST, SimCluster
 from ..cluster.frameworks import SimFramework
 from ..cluster.workload import AddAgent, AnyStep, DoChores, KillTask, RunJob, Transfer, Weigh, sleepers
 from ..drawing.days import draw_guests
@@ -168,6 +169,10 @@ def _strand_more_often(plan: Plan) -> Plan:
     return Plan.of([replace(drawn, strands_a_task=drawn.strands_a_task or drawn.seed % 3 == 1)])
 
 
+def _has_running_scheduler(sim: SimCluster) -> bool:
+    return any(mine.up and not mine.ended for mine in sim.own_frameworks)
+
+
 class ClusterMachine(RuleBasedStateMachine):
     """Drives a simulated cluster with test operations in any order, under a random fault plan, and checks the
     invariants throughout. Up to 15 s pass after each step, and an example lasts until the plan's minute is over.
@@ -305,13 +310,18 @@ class ClusterMachine(RuleBasedStateMachine):
             return
 
         sim.run(max(0, MACHINE_FAULTS_S - sim.now_s))
-        try:
+        sim.calm()
+
+        # An idle moment shows nothing while a scheduler runs, since that may still wait for an offer or a timer.
+        with suppress(NotReached):
+            sim.until(lambda: not _has_running_scheduler(sim), CALM_BOUND_S)
+        if not _has_running_scheduler(sim):
             sim.settle(CALM_BOUND_S)
-        except NotReached as unsettled:
-            try:
-                sim.until(sim.is_steady, STEADY_WITHIN_S)
-            except NotReached:
-                raise unsettled from None
-        else:
             return
+
+        try:
+            sim.until(sim.is_steady, STEADY_WITHIN_S)
+        except NotReached as error:
+            waits = "; ".join(sim.unrest()[:MAX_UNREST])
+            raise NotReached(f"{CALM_BOUND_S:g} s after all went well: {waits}\n{error}") from error
         sim.check()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import pytest
 from hypothesis import Phase, seed, settings
@@ -45,7 +45,7 @@ def search(machine: type[ClusterMachine], examples: int) -> None:
     run_state_machine_as_test(seed(1)(machine), settings=chosen)
 
 
-def begun(framework: Framework) -> ClusterMachine:
+def begun(framework: Framework | Callable[[], Framework]) -> ClusterMachine:
     machine = ClusterMachine()
     machine.MASTERS = 1
     machine.begin(plan=Plan.of([]))
@@ -79,6 +79,26 @@ def test_most_examples_meet_a_fault_and_many_an_unreachable_task() -> None:
 def test_a_server_may_run_for_ever() -> None:
     machine = begun(One(command_task("server", ["sleep", "100000"], ONE_CPU)))
     machine.submit(tasks=2, milliseconds=100)
+
+    machine.teardown()
+
+    assert [process.task_id for process in machine.sim.ledger() if process.works_at(machine.sim.now_s)] == ["server"]
+
+
+@pytest.mark.parametrize("is_crashed", [False, True])
+def test_an_idle_moment_ends_no_example_while_the_scheduler_runs(is_crashed: bool) -> None:
+    class Late(One):
+        def on_offers(self, offers: Sequence[Offer]) -> None:
+            if machine.sim.now_s < 600:
+                self.decline(offers, refuse_s=60)
+            else:
+                super().on_offers(offers)
+
+    machine = begun(lambda: Late(command_task("server", ["sleep", "100000"], ONE_CPU), failover_timeout_s=86_400))
+    machine.sim.run(1)
+    (scheduler,) = machine.sim.frameworks
+    if is_crashed:
+        scheduler.crash()
 
     machine.teardown()
 

@@ -185,6 +185,12 @@ class TrackedTasks:
             operation_id,
         )
         encoded("kill", message)
+        # The leader answers such a kill with UNREACHABLE, so a user's `on_update` that kills again would never rest.
+        is_unreachable = known is not None and known.state is TaskState.UNREACHABLE
+        is_repeated = not operation_id and self.kills.get(task_id) == message
+        if is_unreachable and is_repeated and self.link.built_in is None:
+            return
+
         self.requests.expect(operation_id)
         self.kills[task_id] = message
         self.kill_times.expect(task_id, self.link.ctx.now_us)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor import Framework, Offer, Status, command_task
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.framework_parts.requests import ANSWER_LIMIT_US
 from mesos_actor.actors.framework_parts.subscription import CHANGE_REPEAT_US
@@ -31,6 +33,7 @@ from mesos_actor.protocol.messages.scheduler import (
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, Reason, Source, TaskState
+from mesos_actor.testing import FrameworkHarness
 from tests.actors.framework_parts.driver_bench import AGENT, FRAMEWORK, Bench, offer, sent, status, task, update
 
 ONE = Demand(Role("*"), Resources.of(cpus=1), 3)
@@ -89,6 +92,25 @@ def test_a_kill_is_repeated_until_its_task_has_ended() -> None:
     assert [kill] == sent(later(bench, KILL_REPEAT_US), Kill)
     bench.get(update("t1", "t1.c:2", state=TaskState.KILLED))
     assert later(bench, 100 * KILL_REPEAT_US) == []
+
+
+def test_a_kill_at_every_update_of_an_unreachable_task_is_sent_once() -> None:
+    class Kills(Framework):
+        def on_offers(self, offers: Sequence[Offer]) -> None:
+            self.accept(offers[0], [command_task("server", "true", offers[0].resources)])
+
+        def on_update(self, status: Status) -> None:
+            self.kill(status.task_id)
+
+    harness = FrameworkHarness(Kills())
+    harness.offer("cpus:1;mem:32")
+
+    for _ in range(3):
+        harness.update("server", TaskState.UNREACHABLE)
+    assert len(harness.messages(Kill)) == 1
+
+    harness.update("server", TaskState.RUNNING)
+    assert len(harness.messages(Kill)) == 2
 
 
 def test_a_kill_of_a_task_that_nobody_knows_is_answered_to_the_author() -> None:

@@ -239,17 +239,17 @@ class TrialRun:
         bad_us = self.trial.bad_us
         try:
             sim.world.run(max(0, min(elapsed_us, bad_us) - sim.world.elapsed_us))
-            if elapsed_us > bad_us:
+            if elapsed_us > bad_us and self.trial.tolerates_slowness:
+                _give_overtime(sim, min(OVERTIME_S, (elapsed_us - bad_us) / SECOND_US))
+            if elapsed_us > sim.world.elapsed_us:
                 sim.calm()
-                sim.world.run(elapsed_us - bad_us)
+                sim.world.run(elapsed_us - sim.world.elapsed_us)
         except AssertionError as error:
             self.error = error
 
     def _play(self, sim: SimCluster) -> None:
         sim.run(max(0.0, self.trial.bad_us / SECOND_US - sim.now_s))
-        if self.trial.tolerates_slowness:
-            _check_after_overtime(sim)
-        else:
+        if not self.trial.tolerates_slowness or _give_overtime(sim, OVERTIME_S):
             sim.check_promises()
         if self.trial.cancels_jobs:
             self.played.cancel_jobs()
@@ -288,20 +288,20 @@ class WrongOutcome(AssertionError):
     """All work ended, but with the wrong result."""
 
 
-def _check_after_overtime(sim: SimCluster) -> None:
-    """Check the promises. If work is late, let it go on first: once the jobs are cancelled, nobody can tell a late
-    start from one that never comes."""
+def _give_overtime(sim: SimCluster, for_s: float) -> bool:
+    """If work is late, let it go on without faults: once the jobs are cancelled, nobody can tell a late start from one
+    that never comes. Returns whether anything had failed, of either grade."""
     breaches = sim.breaches()
     if not (breaches or sim.slowness):
-        return
+        return False
 
     if all(breach.promise in SLOW_CAUSES for breach in breaches):
         # The judge looks at a longer run in longer steps, and could then overlook these.
         for breach in breaches:
             sim.slowness.setdefault(breach.promise, str(breach))
         sim.end_faults()
-        sim.run(OVERTIME_S)
-    sim.check_promises()
+        sim.run(for_s)
+    return True
 
 
 def _outage_us(fault: AnyFault, calm_us: int) -> int:

@@ -12,13 +12,13 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.scheduling import SchedulerCore
 from mesos_actor.simulation.runs import fuzzer
 from mesos_actor.simulation.runs.replay import Replay
-from mesos_actor.simulation.runs.trial import Broken, ClusterShape, Trial, play
+from mesos_actor.simulation.runs.trial import Broken, ClusterShape, Trial, TrialRun, play
 from mesos_actor.simulation.world.plan import Plan
 from mesos_actor.simulation.world.schedule import START_US
 from tests.cluster.in_process import run_command
 from tests.cluster.real_cluster import LIMIT_S
 from tests.simulation import bugs
-from tests.simulation.judge.scenes import batch
+from tests.simulation.judge.scenes import batch, service
 
 pytestmark = pytest.mark.slow
 
@@ -59,6 +59,17 @@ def test_work_that_never_starts_is_wrong(monkeypatch: pytest.MonkeyPatch) -> Non
     assert run.broken is not None
     assert run.sim is not None
     assert [(breach.promise, breach.is_slow) for breach in run.sim.breaches()] == [("work-starts", False)]
+
+
+def test_a_replay_can_stop_in_the_time_that_late_work_is_given(monkeypatch: pytest.MonkeyPatch) -> None:
+    offer_nothing_before(monkeypatch, 300)
+    run = TrialRun(replace(ONE_BATCH, work=(service(1, "late"),)))
+
+    run.play_until(400 * SECOND_US)
+
+    assert run.sim is not None
+    assert run.sim.now_s == pytest.approx(400)
+    assert [process.works_at(400) for process in run.sim.ledger()] == [True]
 
 
 def test_idle_messages_hide_no_later_failure(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,10 +9,10 @@ from .checkpoints import attempt_of
 from .demand import has_ended_as_asked, may_have_failed, succeeded
 from .facts import FRESH_S, IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, RECONNECT_S, REQUEUE_STATUS, Facts, Instance
 from .files import BatchFile, TaskSection, split_condition
-from .needs import may_lack_needs
+from .needs import may_lack_needs, unknown_volumes
 from .outages import RECOVERY_S
 from .promises import Breach, Exemption, Promise
-from .record import NEVER, EndedBy, JobTrace, Process, TroubleKind
+from .record import NEVER, EndedBy, JobTrace, Process, Trouble, TroubleKind
 
 MAX_CUT_OFFS = 10
 """So many ends of hosts under a task that had started late count as one time limit (docs/operate/pools.md)."""
@@ -43,6 +43,7 @@ def check_batches(facts: Facts) -> Iterator[Breach]:
     for job, file in facts.batches:
         yield from _check_outcome(facts, job, file)
         yield from _check_end(facts, job, file)
+        yield from _check_missing_volume(facts, job, file)
         yield from _check_release(facts, job)
         for group in file.task:
             yield from _check_dependencies(facts, job, file, group)
@@ -135,21 +136,22 @@ def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
     away_s = sum(trouble.end_s - trouble.start_s for trouble in troubles)
     if facts.hosts[earlier.host].is_ephemeral and away_s >= REMOVAL_S:
         return False
-    if troubles and _may_have_lost_replacement(
-        facts, earlier, later, until_s=max(trouble.end_s for trouble in troubles)
-    ):
+    if troubles and _may_have_lost_replacement(facts, earlier, later, troubles):
         return False
     return bool(troubles) and is_only_away and is_back and earlier.end_s <= later.start_s
 
 
-def _may_have_lost_replacement(facts: Facts, earlier: Process, later: Process, until_s: float) -> bool:
-    """Whether an attempt between these two is in no ledger, and may have gone to a host in trouble before `until_s`."""
+def _may_have_lost_replacement(facts: Facts, earlier: Process, later: Process, absences: list[Trouble]) -> bool:
+    """Whether an attempt between these two is in no ledger, and may have gone to a host in trouble during the
+    `absences` of the earlier one's host."""
     group = facts.shape_of(earlier)
     assert isinstance(group, TaskSection)
     if attempt_of(group, later.task_id) <= attempt_of(group, earlier.task_id) + 1:
         return False
-    others = (host for host in facts.hosts if host != earlier.host)
-    return any(facts.troubles(host, earlier.start_s, until_s + RECONNECT_S) for host in others)
+
+    from_s = min(absence.start_s for absence in absences)
+    to_s = max(absence.end_s for absence in absences) + RECONNECT_S
+    return any(facts.troubles(host, from_s, to_s) for host in facts.hosts if host != earlier.host)
 
 
 def _has_met_lost_gpu(facts: Facts, attempt: Process) -> bool:
@@ -261,6 +263,19 @@ def _check_end(facts: Facts, job: JobTrace, file: BatchFile) -> Iterator[Breach]
     is_heard = not any(facts.may_be_given_up(process, due_s) or process.ordered_s < NEVER for process in processes)
     if is_heard and due_s < min(job.ended_s, facts.record.end_s) and job.ordered_s("requeue") == NEVER:
         yield Breach(Promise.OUTCOMES_ARE_TRUE, due_s, f"all of {job.name} has succeeded, and it does not end")
+
+
+def _check_missing_volume(facts: Facts, job: JobTrace, file: BatchFile) -> Iterator[Breach]:
+    """A batch fails if its volume does not exist. Only a host that is away leaves that open."""
+    missing = [volume for group in file.task for volume in unknown_volumes(facts, group)]
+    if not missing or facts.record.restores:
+        return
+
+    due_s = facts.calm_deadline_s(job.accepted_s, PATIENCE_S)
+    is_complete = not any(facts.is_absent(host, due_s) for host in facts.hosts)
+    if is_complete and due_s < facts.record.end_s and facts.is_wanted(job, due_s):
+        text = f"{job.name} mounts {missing[0]}, which does not exist, and does not fail"
+        yield Breach(Promise.OUTCOMES_ARE_TRUE, due_s, text)
 
 
 # -- order ------------------------------------------------------------------------------------------------------------

@@ -132,9 +132,13 @@ class Facts:
         parent = self.job_with_id.get(job.file.parent)
         return not job.file.parent or (parent is not None and self.is_wanted(parent, time_s))
 
-    def has_stopped_waiting(self, job: JobTrace, time_s: float) -> bool:
-        """Whether the job, which waited at `time_s`, has since started a task, or was ended or changed."""
-        if any(process.start_s >= time_s for process in self.of_job[job]):
+    def has_stopped_waiting(self, job: JobTrace, time_s: float, group: TaskNeeds | None = None) -> bool:
+        """Whether the job, which waited at `time_s`, has since started an instance that was down then, or was ended or
+        changed. With `group`, only an instance of that group counts."""
+        processes = self.of_job[job] if group is None else self.of_group(job, group)
+        working = (process for process in processes if process.start_s < time_s < process.works_until_s)
+        served = {self.instance_of[process] for process in working if not self.is_written_off(process, time_s)}
+        if any(process.start_s >= time_s and self.instance_of[process] not in served for process in processes):
             return True
         return not self.is_wanted(job, self.record.end_s) or time_s <= job.versions[-1].done_s < NEVER
 

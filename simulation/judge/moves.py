@@ -53,6 +53,8 @@ def _check_beginning(facts: Facts, move: MoveOrder) -> Iterator[Breach]:
         return
 
     instances = [process for process in facts.of_job[job] if process.overlaps(move.sent_s, to_s)]
+    if any(facts.is_written_off(process, to_s) for process in instances):
+        return  # the volume's host may be away, or the minimum may need this instance
     ready = sum(is_ready_throughout(process, move.sent_s, to_s) for process in instances)
     room = Vacancies.during(facts, move.sent_s, to_s).beside_kept_rooms(job, move.sent_s)
     if ready > job.file.minimum and room.fits(Request(job, job.file, host=move.target)):

@@ -46,6 +46,16 @@ def _may_lack_image(facts: Facts, job: JobTrace, time_s: float) -> bool:
     return False
 
 
+def unknown_volumes(facts: Facts, shape: TaskNeeds) -> list[str]:
+    """Return the volumes in `mounts` that nobody in this run can have made."""
+    record = facts.record
+    if record.has_other_frameworks or record.other_roles or record.reserved_hosts:
+        return []
+    prefixes = tuple(f"{service.name}." for service, _ in facts.services)
+    volumes = (text.partition(":")[0] for text in shape.mounts)
+    return [volume for volume in volumes if not volume.startswith(prefixes)]
+
+
 def host_of_mounts(facts: Facts, job: JobTrace, shape: TaskNeeds, time_s: float) -> str:
     """Return the one host that has all volumes in `mounts`; empty if the ledger shows none by then."""
     hosts = {host_of_volume(facts, f"{job.file.role}/{text.partition(':')[0]}", time_s) for text in shape.mounts}

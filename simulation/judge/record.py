@@ -469,6 +469,8 @@ class Record(msgspec.Struct, kw_only=True):
     """How long a new leader does so."""
     ephemeral_timeout_s: float = 60
     """How long an ephemeral host is unreachable before it is removed."""
+    quarantine_s: float = 60
+    """How long a host that fails every task is set aside at first."""
     preemption_min_age_s: float = 60
     overdue_after_s: float = 86_400
 

@@ -22,6 +22,9 @@ MAX_FAILING_S = 600
 """For this long, a copy that keeps failing owns its room."""
 QUICK_FAILURE_S = 5
 """Copies that have run for less than this have certainly failed in a row."""
+MAX_DOUBLINGS = 5
+"""A failing host "is tried again after a minute, and then at growing intervals of up to 32 minutes"
+(docs/operate/monitoring.md)."""
 TAKEN_AWAY = (EndedBy.PREEMPTION, EndedBy.DRAIN)
 MAX_TASKS = 1_000
 """More tasks of one shape on one host make no difference to any promise."""
@@ -197,9 +200,12 @@ class Vacancies:
             if other is not None and other.file.role == job.file.role and (other.user == job.user or not by_user):
                 held.update(process.amounts)
 
+        return max((held[name] / amount for name, amount in self.capacity().items()), default=0)
+
+    def capacity(self) -> Counter[str]:
+        """What all hosts of the cluster have together, also those that take no work."""
         hosts = (host for host in self.facts.record.hosts if host.since_s <= self.time_s < host.gone_s)
-        capacity = sum((Counter(host.amounts) for host in hosts), Counter[str]())
-        return max((held[name] / amount for name, amount in capacity.items()), default=0)
+        return sum((Counter(host.amounts) for host in hosts), Counter[str]())
 
     def right_before(self, job: JobTrace, service: ServiceFile) -> Exemption | None:
         """Why the job may take the room that a copy of the service owns, or needs for its replacement."""
@@ -305,11 +311,24 @@ def closure_of(facts: Facts, host: Host, from_s: float, to_s: float) -> Exemptio
         return Exemption.HOST_RESTS
     if host.name in facts.record.reserved_hosts:
         return Exemption.RESERVED
-    if facts.troubles(host.name, 0, to_s, TroubleKind.LAUNCH):
+    if _may_be_set_aside(facts, host, from_s, to_s):
         return Exemption.FAILING_HOST
     if "pool" in host.attributes and facts.is_pool_shrinking(host.attributes["pool"], to_s):
         return Exemption.HOST_LEAVES
     return None
+
+
+def _may_be_set_aside(facts: Facts, host: Host, from_s: float, to_s: float) -> bool:
+    """Whether a host that has spoilt launches may still get no work for that. Each failure may double the time."""
+    spoilt = facts.troubles(host.name, 0, to_s, TroubleKind.LAUNCH)
+    if not spoilt:
+        return False
+
+    failed = (process for process in facts.on_host[host.name] if process.end_s <= to_s and facts.has_failed(process))
+    ends_s = [*(trouble.end_s for trouble in spoilt), *(process.end_s for process in failed)]
+    is_countable = all(trouble.start_s == trouble.end_s for trouble in spoilt)
+    doublings = min(len(ends_s) - 1, MAX_DOUBLINGS) if is_countable else MAX_DOUBLINGS
+    return from_s <= max(ends_s) + facts.record.quarantine_s * (1 << doublings) + RECOVERY_S
 
 
 def obstacle_on(facts: Facts, request: Request, host: Host, time_s: float) -> Exemption | None:

@@ -94,6 +94,9 @@ def _check_progress(facts: Facts, job: JobTrace, previous: Version, version: Ver
     is_whole = len({process.index for process in present}) == len(present) == file.instances
     if not is_whole or not all(is_ready_throughout(process, from_s, to_s) for process in (*present, *new)):
         return
+    if any(facts.is_written_off(process, to_s) for process in present):
+        return  # it counts as down, and `check_waiting` judges its replacement
+
     room = Vacancies.during(facts, from_s, to_s).beside_kept_rooms(job, from_s)
     has_room = file.stops_first or (not facts.record.has_other_frameworks and room.fits(Request(job, file)))
     if has_room and len(new) < len(present):
@@ -110,6 +113,7 @@ def _check_rollback(facts: Facts, job: JobTrace, previous: Version, version: Ver
     proven_s = version.sent_s - seconds(previous.file.update.healthy_after) - STEP_S
     old = [process for process in facts.of_job[job] if process.overlaps(proven_s, version.sent_s)]
     is_well = all(is_ready_throughout(process, proven_s, version.sent_s) for process in old)
+    is_well &= not any(facts.is_written_off(process, version.sent_s) for process in old)
     is_whole = len(old) >= previous.file.most and {process.command for process in old} == {previous.file.command}
     if not (is_well and is_whole) or previous.file.every_host or previous.file.update.canary:
         return

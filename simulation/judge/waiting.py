@@ -13,7 +13,7 @@ from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, STEP_S, Facts, is_w
 from .files import BatchFile, ServiceFile, TaskSection, seconds
 from .outages import RECOVERY_S
 from .promises import Breach, Exemption, Promise
-from .record import NEVER, Host, JobTrace, Process, Rental, TroubleKind, in_force
+from .record import NEVER, Amounts, Host, JobTrace, Process, Rental, TroubleKind, in_force
 from .room import JOINING_S, TAKEN_AWAY, Request, Vacancies, right_to_room
 
 MAX_GRACE_S = 30
@@ -44,9 +44,9 @@ class _Plan(NamedTuple):
 
 
 def check_waiting(facts: Facts) -> Iterator[Breach]:
-    """Yield a breach for each job that is owed a start for too long, in a time without trouble."""
+    """Yield a breach for each group or service that is owed a start for too long, in a time without trouble."""
     owed_since_s: dict[tuple[JobTrace, str, str, Debt], float] = {}
-    breaches: dict[tuple[JobTrace, Debt], Breach] = {}
+    breaches: dict[tuple[JobTrace, str, Debt], Breach] = {}
     for from_s, to_s in facts.steps():
         earlier, owed_since_s = owed_since_s, {}
         for request, debt in _debts(facts, from_s, to_s):
@@ -57,8 +57,9 @@ def check_waiting(facts: Facts) -> Iterator[Breach]:
 
             # The first excess is reported, and the last one decides whether the wait has ended.
             text = f"{request.job.name} has waited since {since_s:.0f} s, although {debt.why}"
-            first = breaches.get((request.job, debt), Breach(debt.promise, to_s, text))
-            breaches[request.job, debt] = replace(first, is_slow=facts.has_stopped_waiting(request.job, to_s))
+            first = breaches.get((request.job, request.shape.name, debt), Breach(debt.promise, to_s, text))
+            is_slow = facts.has_stopped_waiting(request.job, to_s, request.shape)
+            breaches[request.job, request.shape.name, debt] = replace(first, is_slow=is_slow)
     yield from breaches.values()
 
 
@@ -249,9 +250,19 @@ def _yields_to(room: Vacancies, job: JobTrace, request: Request) -> bool:
     quotas = facts.quotas(0, room.time_s)
     if len(quotas) != 1 or quotas[0].role != role or "/" in role + job.file.role:
         return False
-    wanted = room.held_by(role) + room.cost_of(request)
-    guarantees = quotas[0].guarantees
-    return bool(guarantees) and all(wanted[name] <= most for name, most in guarantees.items())
+    return _is_within_guarantee(room, request, quotas[0].guarantees)
+
+
+def _is_within_guarantee(room: Vacancies, request: Request, guarantees: Amounts) -> bool:
+    """By docs/operate/quotas.md, "Priorities and preemption"."""
+    cost = room.cost_of(request)
+    capacity = room.capacity()
+    if not any(cost[name] for name in guarantees):
+        return False
+
+    wanted = room.held_by(request.job.file.role) + cost
+    share = max((amount / capacity[name] for name, amount in guarantees.items() if capacity[name]), default=0)
+    return all(amount <= guarantees.get(name, share * capacity[name]) for name, amount in wanted.items())
 
 
 def _debt_beside_elastic_work(room: Vacancies, request: Request, debt: Debt) -> Debt | None:
@@ -294,10 +305,16 @@ def _spare_copies(room: Vacancies, request: Request) -> Iterator[Process]:
         if file.scale is not None and job is not request.job and not is_protected and not outranks:
             copies = [process for process in facts.of_job[job] if process.works_at(room.time_s)]
             copies = [copy for copy in copies if not facts.is_written_off(copy, room.time_s)]
+            yield from _beyond_oldest(copies, file.firm)
 
-            # The oldest instances never yield. Of those that started together, the leader may take any for the oldest.
-            firm_s = max((copy.start_s for copy in copies[: file.firm]), default=-NEVER)
-            yield from (copy for copy in copies[file.firm :] if copy.start_s > firm_s + TOGETHER_S)
+
+def _beyond_oldest(copies: list[Process], count: int) -> Iterator[Process]:
+    """Yield the instances that are not among the `count` oldest, in whichever order the leader has heard of starts that
+    were close. On one host that order makes no difference, since each instance frees the same room there."""
+    for position, copy in enumerate(copies):
+        older = (other.host == copy.host or other.start_s + TOGETHER_S < copy.start_s for other in copies[:position])
+        if sum(older) >= count:
+            yield copy
 
 
 def _fits_on_new_hosts(room: Vacancies, request: Request) -> bool:

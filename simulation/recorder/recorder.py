@@ -35,6 +35,7 @@ class Recorder:
             short_outage_s=min(silence_ms, settings.reregister_window_ms / 2) / 1_000,
             outage_window_s=settings.outage_window_ms / 1_000,
             reregister_window_s=settings.reregister_window_ms / 1_000,
+            quarantine_s=settings.quarantine_ms / 1_000,
             preemption_min_age_s=settings.preemption_min_age_ms / 1_000,
             overdue_after_s=settings.overdue_after_ms / 1_000,
         )

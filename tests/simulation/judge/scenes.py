@@ -6,9 +6,11 @@ import contextlib
 from collections.abc import Callable
 from typing import Any
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.simulation import recording
-from mesos_actor.simulation.judge.record import Process
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process
 from mesos_actor.testing import SimCluster, cluster, workload
 from tests.actors.problems import listing
 
@@ -56,6 +58,10 @@ def service(at_s: float, name: str, user: str = "ann", **keys: Any) -> workload.
 
 def runs_of(sim: SimCluster, prefix: str) -> list[Process]:
     return [process for process in sim.ledger() if process.task_id.startswith(prefix) and not process.is_helper]
+
+
+def running_on(process: Process) -> Process:
+    return replace(process, ordered_s=NEVER, signalled_s=NEVER, end_s=NEVER, ended_by=EndedBy.NOBODY, exit_status=None)
 
 
 def problems(sim: SimCluster) -> str:

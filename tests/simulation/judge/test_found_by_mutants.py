@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol import instructions
 from mesos_actor.simulation.drawing.job_files import command
-from mesos_actor.simulation.judge.record import NEVER, EndedBy, MoveOrder, Process, Record
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, MoveOrder, Process, Record, Trouble, TroubleKind
 from mesos_actor.simulation.judge.verdict import judge
 from mesos_actor.testing import SimCluster, workload
-from tests.simulation.judge.scenes import batch, hosts, service
+from tests.simulation.judge.scenes import batch, hosts, running_on, service
 
 pytestmark = pytest.mark.slow
 
@@ -32,10 +32,6 @@ def verdict(record: Record, *processes: Process) -> str:
     """Return the breaches of the record with these processes in place of its own."""
     ledger = sorted(processes, key=lambda process: process.start_s)
     return "\n".join(map(str, judge(replace(record, processes=ledger))))
-
-
-def running_on(process: Process) -> Process:
-    return replace(process, ordered_s=NEVER, signalled_s=NEVER, end_s=NEVER, ended_by=EndedBy.NOBODY, exit_status=None)
 
 
 def updated(new_command: list[str], **keys: Any) -> Record:
@@ -124,3 +120,43 @@ def test_a_move_that_was_accepted_begins() -> None:
     move = MoveOrder(sent_s=20, done_s=20, volume="shop/db.data.0", target=target)
 
     assert "has not begun" in verdict(replace(record, moves=[move]), process)
+
+
+def test_a_batch_does_not_wait_for_a_volume_that_does_not_exist() -> None:
+    record = true_record(hosts("cpus:1"), 70, batch(0, "backup", 5, role="shop", mounts=["db.data.0:data"]))
+    waiting = replace(record.jobs[0], ended_s=NEVER, outcome="")
+
+    assert "mounts db.data.0, which does not exist" in verdict(replace(record, jobs=[waiting]))
+
+
+@pytest.mark.parametrize(("spoilt_launches", "is_excused"), [(1, False), (5, True)])
+def test_a_host_that_has_spoilt_launches_is_excused_only_for_a_while(spoilt_launches: int, is_excused: bool) -> None:
+    record = true_record(hosts("cpus:1"), 220, batch(150, "job", 1_000))
+    troubles = [Trouble(TroubleKind.LAUNCH, "agent0", time_s, time_s) for time_s in range(spoilt_launches)]
+
+    assert (verdict(replace(record, troubles=troubles)) == "") is is_excused
+
+
+def grades(record: Record, *processes: Process) -> set[str]:
+    breaches = judge(replace(record, processes=list(processes)))
+    return {"slow" if breach.is_slow else "wrong" for breach in breaches}
+
+
+def test_an_instance_that_never_starts_is_wrong_although_another_one_restarts() -> None:
+    record = true_record(hosts("cpus:2"), 100, service(0, "web", instances=2))
+    first, second = record.processes
+    crashed = replace(first, end_s=90, ended_by=EndedBy.CRASH)
+    again = replace(first, task_id=f"{first.task_id}0", start_s=91)
+
+    assert grades(record, crashed, again) == {"wrong"}
+    assert grades(record, crashed, again, replace(second, start_s=92)) == {"slow"}
+
+
+def test_a_group_that_never_starts_is_wrong_although_another_one_starts_late() -> None:
+    job = batch(0, "job", 1_000)
+    job.file["task"].append(job.file["task"][0] | {"name": "u"})
+    record = true_record(hosts("cpus:2"), 100, job)
+    late = [replace(process, start_s=90) for process in record.processes]
+
+    assert grades(record, late[0]) == {"slow", "wrong"}
+    assert grades(record, *late) == {"slow"}

@@ -8,13 +8,14 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol import instructions
 from mesos_actor.simulation.drawing.job_files import command
 from mesos_actor.simulation.judge.files import BatchFile
 from mesos_actor.simulation.judge.promises import Promise
-from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, MoveOrder, Process
 from mesos_actor.simulation.judge.verdict import judge
 from mesos_actor.testing import workload
-from tests.simulation.judge.scenes import POOL, batch, hosts, runs_of, service
+from tests.simulation.judge.scenes import POOL, batch, hosts, running_on, runs_of, service
 
 pytestmark = pytest.mark.slow
 
@@ -278,3 +279,53 @@ def test_a_task_that_is_preempted_on_rented_hosts_has_outlived_none() -> None:
 
     assert has_outlived(EndedBy.DRAIN)
     assert not has_outlived(EndedBy.PREEMPTION)
+
+
+def test_no_update_and_no_move_is_owed_to_an_instance_whose_host_is_absent() -> None:
+    sim = hosts("cpus:1;disk:1024")
+    store = service(0, "db", role="shop", volume={"name": "data", "size": 64})
+    update = instructions.Apply(store.file | {"command": ["sleep", "99999"]})
+    sim.play([store, workload.OrderJob(400 * SECOND_US, "db", update)])
+    sim.run(10)
+    for _ in range(2):
+        sim.add_agent("cpus:1;mem:1024;disk:1024")
+    sim.faults.isolate("agent0", at_s=20, for_s=1_000)
+    sim.run(500)
+    record = sim.read_record()
+    move = MoveOrder(sent_s=340, done_s=340, volume="shop/db.data.0", target="agent1")
+
+    assert judge(record) == []
+    assert judge(replace(record, moves=[move])) == []
+
+
+@pytest.mark.parametrize("guarantees", [{"gpus": 1_000}, {"cpus": 1_000}])
+def test_a_guarantee_owes_no_preemption_for_other_resources_beyond_its_share(guarantees: dict[str, int]) -> None:
+    sim = hosts("cpus:4;gpus:1")
+    sim.play([batch(0, "long", 1_000, mem=1_000), workload.SetQuota(5 * SECOND_US, "lab", guarantee_cpus=1)])
+    sim.play([batch(20, "large", 1_000, role="lab", mem=512)])
+    sim.run(120)
+    record = sim.read_record()
+    quotas = [replace(order, quota=replace(order.quota, guarantees=guarantees)) for order in record.quotas]
+
+    assert len(record.processes) == 1
+    assert judge(replace(record, quotas=quotas)) == []
+
+
+@pytest.mark.parametrize(
+    ("first_host", "second_start_s", "is_owed"), [("agent1", 1.5, False), ("agent1", 3, True), ("agent0", 1.5, True)]
+)
+def test_of_instances_that_started_together_any_may_be_the_minimum(
+    first_host: str, second_start_s: float, is_owed: bool
+) -> None:
+    sim = hosts("cpus:2", "cpus:1")
+    web = service(0, "web", ports=1, scale={"min": 1, "max": 2, "http": "/"})
+    sim.play([workload.SetLoad(0, 2), web, batch(100, "job", 1_000, constraints=["hostname==agent0"], cpus=1)])
+    sim.run(250)
+    record = sim.read_record()
+    first, second = runs_of(sim, "web")[:2]
+    first = replace(first, host=first_host, start_s=1)
+    rest = {"cpus": 1_000 if first_host == "agent0" else 2_000}
+    second = replace(second, host="agent0", amounts=rest, start_s=second_start_s)
+    together = [running_on(first), running_on(second)]
+
+    assert any("job has waited" in breach.text for breach in judge(replace(record, processes=together))) is is_owed

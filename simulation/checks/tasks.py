@@ -16,10 +16,12 @@ from ...protocol.messages.containers import (
     LaunchContainer,
     ProbeResult,
     StartCheck,
+    UpdateContainer,
 )
 from ...protocol.messages.executors import LaunchTasks
 from ...protocol.messages.scheduler import Accept, ExecutorLost, Update
 from ...protocol.messages.values import GENERAL, HEALTH, READINESS, Check, Status
+from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TERMINAL, Source, TaskState
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
@@ -371,3 +373,48 @@ class HalfIsNotFinished(ClusterInvariant):
         if status.source is not Source.EXECUTOR:
             return False
         return not self._clocks_agree or status.timestamp_us <= self._interrupted_us[status.container_id]
+
+
+class ExecutorsGrowWithTasks(ClusterInvariant):
+    """Before an agent gives tasks to an executor, it has asked for a container that holds all the executor's tasks."""
+
+    name = "executors-grow-with-tasks"
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: (host, container) -> the resources that were last asked for
+        self._sizes: dict[tuple[str, ContainerId], Resources] = {}
+        #: (host, container) -> the tasks that its executor was given, and that had not ended when it last got one
+        self._given: dict[tuple[str, ContainerId], set[TaskRun]] = {}
+        sim.world.listen(LaunchContainer, self._note_size)
+        sim.world.listen(UpdateContainer, self._note_size)
+        sim.world.listen(LaunchTasks, self._check_size)
+
+    def _note_size(self, host: str, message: Message) -> None:
+        if isinstance(message, UpdateContainer):
+            self._sizes[host, message.container_id] = message.resources
+        elif isinstance(message, LaunchContainer):  # a repeated one changes nothing
+            self._sizes.setdefault((host, message.container_id), message.resources)
+
+    def _check_size(self, host: str, message: Message) -> None:
+        assert isinstance(message, LaunchTasks)
+        agent = self.agent_on(host)
+        if agent is None or not agent.up:
+            return
+
+        # The message names no framework, and its tasks may have ended while it waited for the disk.
+        frameworks = agent.actor.workload.frameworks.values()
+        namesakes = ((framework.runs.get(task.task_id), task) for framework in frameworks for task in message.tasks)
+        runs = [run for run, task in namesakes if run is not None and run.task is task]
+        executor = runs[0].executor if runs else None
+        if executor is None:
+            return
+
+        key = (host, executor.container_id)
+        given = self._given[key] = self._given.get(key, set()).union(runs).intersection(executor.runs.values())
+        needed = Counter(executor.info.resources.scalars())
+        for run in given:
+            needed.update(run.task.resources.scalars())
+        size = Counter(self._sizes.get(key, Resources()).scalars())
+        if any(size[name] < needed[name] for name in ("cpus", "mem")):
+            self.fail_later(f"{host} gives {runs[0].task.task_id} to an executor whose container is too small")

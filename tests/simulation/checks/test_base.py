@@ -190,6 +190,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "ended-jobs-are-kept",
         "every-job-ends",
         "exec-stays-within-task",
+        "executors-grow-with-tasks",
         "executors-speak-for-themselves",
         "gangs-are-whole",
         "gangs-know-their-peers",

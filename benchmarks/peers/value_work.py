@@ -26,8 +26,8 @@ class System(NamedTuple):
     submit: Callable[..., Any]
     get: Callable[[Any], Any]
     put: Callable[[Any], Any]
-    hand_on: Callable[[Any], Any]
-    """Makes the next call's argument of a call's future."""
+    keep: Callable[..., Any]
+    """Like `submit`, for a result that only another call needs."""
 
 
 def make(mib: int) -> Any:
@@ -49,7 +49,7 @@ def warm_up() -> int:
 
 
 def time_rows(system: System, rows: list[str]) -> dict[str, float]:
-    submit, get, put, hand_on = system
+    submit, get, put, keep = system
     make(0)
     while len(set(map(get, [submit(warm_up) for _ in range(2 * WORKERS)]))) < WORKERS:
         pass
@@ -59,10 +59,10 @@ def time_rows(system: System, rows: list[str]) -> dict[str, float]:
         return list(map(get, futures)) == list(range(first, first + CALLS))
 
     def chain() -> bool:
-        future = submit(make, 100)
+        future = keep(make, 100)
         for _ in range(3):
-            future = submit(step, hand_on(future))
-        return bool(get(submit(look, hand_on(future), 0)) == 3)
+            future = keep(step, future)
+        return bool(get(submit(look, future, 0)) == 3)
 
     work: dict[str, Callable[[], bool]] = {
         "argument": lambda: get(submit(look, make(256), 7)) == 7,
@@ -84,7 +84,7 @@ def time_ours() -> dict[str, float]:
     from mesos_actor import ClusterExecutor
 
     with ClusterExecutor(WORKERS, mem=3_000) as pool:
-        system = System(pool.submit, lambda future: future.result(), pool.put, lambda future: future.result())
+        system = System(pool.submit, lambda future: future.result(), pool.put, pool.keep)
         return time_rows(system, ["argument", "result", "put", "plain", "chain"])
 
 
@@ -97,8 +97,12 @@ def time_ray(is_apart: bool) -> dict[str, float]:
         cluster.add_node(num_cpus=cpus, object_store_memory=1_500 << 20, include_dashboard=False)
 
     remote = {function: ray.remote(function) for function in (make, look, step, warm_up)}
+
+    def submit(function: Any, *args: Any) -> Any:
+        return remote[function].remote(*args)
+
     with ray.init(cluster.address):
-        system = System(lambda function, *args: remote[function].remote(*args), ray.get, ray.put, lambda ref: ref)
+        system = System(submit, ray.get, ray.put, keep=submit)
         return time_rows(system, ["argument", "result", "put", "chain"])
 
 

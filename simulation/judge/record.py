@@ -472,6 +472,7 @@ class Record(msgspec.Struct, kw_only=True):
     quarantine_s: float = 60
     """How long a host that fails every task is set aside at first."""
     preemption_min_age_s: float = 60
+    preemption_max_grace_s: float = 30
     overdue_after_s: float = 86_400
 
 

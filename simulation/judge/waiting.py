@@ -16,8 +16,6 @@ from .promises import Breach, Exemption, Promise
 from .record import NEVER, Amounts, Host, JobTrace, Process, Rental, TroubleKind, in_force
 from .room import JOINING_S, TAKEN_AWAY, Request, Vacancies, right_to_room
 
-MAX_GRACE_S = 30
-"""The longest that a preempted task takes to end."""
 OF_LOST_HOSTS = ("agent-disconnected", "agent-unreachable")
 """The kinds of problem by which `status` tells of a lost host."""
 TOGETHER_S = 1
@@ -220,7 +218,8 @@ def _debt_of_start(room: Vacancies, request: Request, plans: list[_Plan]) -> Deb
     if _fits_on_new_hosts(room, request):
         return Debt(promise, "a pool could start a host for it", patience_s + PATIENCE_S)
     if _may_preempt(room, request, plans):
-        return Debt(promise, "it has the right to preempt the tasks that are in its way", patience_s + MAX_GRACE_S)
+        patience_s += facts.record.preemption_max_grace_s
+        return Debt(promise, "it has the right to preempt the tasks that are in its way", patience_s)
     if plans:
         return None
     return _debt_beside_elastic_work(room, request, Debt(promise, "", patience_s))
@@ -275,7 +274,7 @@ def _debt_beside_elastic_work(room: Vacancies, request: Request, debt: Debt) -> 
     if not room.without(spare).fits(request):
         return None
 
-    patience_s = debt.patience_s + facts.record.preemption_min_age_s + MAX_GRACE_S
+    patience_s = debt.patience_s + facts.record.preemption_min_age_s + facts.record.preemption_max_grace_s
     if not room.without(copy for copy in spare if _goes_first(room, request.job, copy)).fits(request):
         patience_s += facts.record.overdue_after_s  # by Exemption.HAS_MORE
     return Debt(debt.promise, "services hold its room with copies above their minimum", patience_s)

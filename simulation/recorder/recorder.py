@@ -37,6 +37,7 @@ class Recorder:
             reregister_window_s=settings.reregister_window_ms / 1_000,
             quarantine_s=settings.quarantine_ms / 1_000,
             preemption_min_age_s=settings.preemption_min_age_ms / 1_000,
+            preemption_max_grace_s=settings.preemption_max_grace_ms / 1_000,
             overdue_after_s=settings.overdue_after_ms / 1_000,
         )
         self.ledger = Ledger(sim)

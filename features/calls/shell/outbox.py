@@ -196,6 +196,7 @@ def _link_snapshot(snapshot: int, directory: int, name: str) -> bool:
         os.link(f"/proc/self/fd/{snapshot}", f"{name}.new", dst_dir_fd=directory, follow_symlinks=True)
     except OSError:  # another file system, or the file has had a name and has lost it
         return False
+    os.unlink(name, dir_fd=directory)  # ext4 would write the whole snapshot to disk if it replaced a file
     os.rename(f"{name}.new", name, src_dir_fd=directory, dst_dir_fd=directory)
     return True
 

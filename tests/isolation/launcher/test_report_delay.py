@@ -44,7 +44,8 @@ def test_an_exit_waits_briefly_for_three_other_containers() -> None:
     assert delay.split(events, containers("a"), NOW_S, 0) == ([], events)
     assert delay.until_s == NOW_S + BATCH_DELAY_S
     due, waiting = delay.split(events, containers("a"), NOW_S + BATCH_DELAY_S, 0)
-    assert (due, waiting) == ([A_STARTED, A_EXITED], [B_STARTED, C_STARTED, D_STARTED])
+    assert due == [A_STARTED, A_EXITED]
+    assert waiting == [B_STARTED, C_STARTED, D_STARTED]
     assert delay.until_s == NOW_S + START_DELAY_S
 
 

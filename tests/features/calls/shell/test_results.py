@@ -118,6 +118,7 @@ def test_buffers_return_however_a_result_is_cut(
     assert not value[0].readonly
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_asked", "has_space"), [(True, True), (True, False), (False, True)])
 def test_a_result_is_mapped_only_if_the_submitter_can_and_the_disk_has_space(
     is_asked: bool, has_space: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -138,6 +139,7 @@ def test_a_result_is_mapped_only_if_the_submitter_can_and_the_disk_has_space(
         assert shared == [is_asked and has_space and is_file] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["table", "batch", "column", "array"])
 def test_a_slice_of_arrow_data_travels_alone(kind: str, tmp_path: Path) -> None:
     arrow = pytest.importorskip("pyarrow")

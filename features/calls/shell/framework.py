@@ -442,7 +442,10 @@ class CallableFramework(BuiltInFramework):
             worker, rest = self.workers.with_free_slot(offer.agent_id, free, is_copy)
             share = rest.take(self.workers.share_of_copy(call, self.share, offer) if is_copy else self.share)
             if worker is None or share is None:
-                break
+                if not is_copy or all(other.content.is_copy for other in self.waiting.values()):
+                    break
+                self.waiting.move_to_end(call.number)  # a copy may need more disk than any host has free
+                continue
             data = self.values.data_of(call)
             size = task_bytes(executor_task(call.next_id(), worker.info, share, data))
             if tasks and (size > room or len(tasks) >= MAX_TASKS_PER_ACCEPT):

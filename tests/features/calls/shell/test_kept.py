@@ -6,8 +6,9 @@ import gc
 
 import pytest
 
-from mesos_actor.features.calls.shell import kept
+from mesos_actor.features.calls.shell import kept, workers
 from mesos_actor.features.calls.shell.framework import Closing
+from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.simulation.cluster.interfaces.call_workers import RANDOM, SimWorker
 from tests.simulation.cluster.drain_scene import drain
 from tests.simulation.lane_world import LaneWorld
@@ -205,3 +206,15 @@ def test_nothing_waits_for_a_lost_value_that_no_call_wants_any_more(is_terminate
 
     world.sim.until(lambda: world.framework.run_has_ended, within_s=20)
     assert world.errors[number]
+
+
+def test_a_copy_that_fits_on_no_host_holds_up_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(workers, "COPY_SHARE", Resources.of(disk=1_000_000))
+    world = World()
+    world.keep()
+    (holder,) = world.holders()
+    drain(world.sim, world.sim.agents.index(holder.agent))
+    world.sim.until(lambda: bool(world.framework.waiting), within_s=10)
+
+    assert not world.use(within_s=20)
+    assert holder in world.holders()

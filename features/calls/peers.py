@@ -17,6 +17,7 @@ from .inbox import MISSING, Inbox, Source, Undelivered
 from .values import Answer, Holder, Manifest, Question
 
 MAX_HOLDERS = 8
+"""One call reads from at most so many workers at a time."""
 MAX_LINKS = 32
 """Beyond this number, the links that no call uses are closed, the oldest first."""
 HOLDER_PATIENCE_S = 15.0

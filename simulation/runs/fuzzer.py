@@ -112,7 +112,12 @@ def _naming_seed(seed: int, *, queues: bool, strict: bool) -> Iterator[None]:
 
 def command_for(seed: int, *, queues: bool, strict: bool) -> str:
     """Return the command that runs one seed again."""
-    return f"mesos-actor sim --seed {seed} --runs 1" + (" --queues" if queues else "") + (" --strict" if strict else "")
+    command = f"mesos-actor sim --seed {seed} --runs 1"
+    if queues:
+        command += " --queues"
+    if strict:
+        command += " --strict"
+    return command
 
 
 def play_seeds(

@@ -36,8 +36,8 @@ MEASURE_AGAIN_S = 30.0
 
 class HostStore:
     """The `Store` of inbox.py. It touches no file before its first use, and falls back to `sandbox` if the user has no
-    private cache. `link` becomes a symbolic link to the held parts, for the worker's other processes. Those give
-    the worker's `cache`."""
+    private cache. `link` becomes a symbolic link to the held parts, for the worker's other processes. `cache`
+    replaces the user's cache, so that a call's process uses the same directory as its worker."""
 
     def __init__(self, sandbox: Path, link: Path | None = None, cache: Path | None = None) -> None:
         self._cache = cache

@@ -23,6 +23,7 @@ ADDITIONS: frozenset[str] = frozenset(
         "Checkpoint",
         "CheckpointRecord",
         "Command.checkpoint",
+        "Demand.absent_peers",
         "ExpectedPart",
         "HeldPart",
         "StreamRecord.was_warned",

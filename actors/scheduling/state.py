@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from ...protocol.ids import AgentId, FrameworkId, Role
 from ...protocol.messages.quotas import Quota
+from ...protocol.messages.values import Demand
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.details import REVOCABLE
@@ -251,7 +252,7 @@ class SchedulingState:
         is_partly_met = (pending.is_gang or len(pending.demands) > 1) and not pending.is_untouched
         has_claim = any(claim.job is job for claim in self.claims.values())
         has_offers = any(self.frameworks[job.framework_id].outstanding)
-        has_peers = job.holds and any(demand.group for demand in pending.demands)
+        has_peers = any(_may_have_peers(job, demand) for demand in pending.demands)
         if job.filters or is_partly_met or has_claim or has_offers or has_peers:
             return _own_signature(job)
         return self.waiting[job].signature
@@ -312,8 +313,8 @@ class SchedulingState:
         return all(result.reason in (Misfit.CONSTRAINT, Misfit.EPHEMERAL) for result in results)
 
     def peer_tasks(self, job: QueueEntry, request: Request) -> Iterator[tuple[Host, Occupant]]:
-        """Yield the job's running tasks that the request's relations count, each with its host."""
-        if request.demand.group and job.holds:
+        """Yield the job's tasks that the request's relations count, running or absent, each with its host."""
+        if _may_have_peers(job, request.demand):
             for agent, task in self.facts.peers(job, request.demand):
                 if agent in self.hosts:
                     yield self.hosts[agent], task
@@ -840,6 +841,10 @@ class SchedulingState:
         if is_full != state.is_full:
             state.is_full = is_full
             self.update_jobs(state)
+
+
+def _may_have_peers(job: QueueEntry, demand: Demand) -> bool:
+    return bool(demand.group and (job.holds or demand.absent_peers))
 
 
 def _own_signature(job: QueueEntry) -> str:

@@ -254,6 +254,8 @@ class MasterFacts(HostFacts):
                     task.agent_id,
                     Occupant(job, "task", _NOTHING, no_load, task.running_since_us, limit_us, runs_until_stopped),
                 )
+        for agent_id in demand.absent_peers:
+            yield agent_id, Occupant(job, "kept", _NOTHING, no_load, runs_until_stopped=True)
 
     def longest_run_us(self, principal: str) -> int:
         return self._cluster.longest_runs_us.get(principal, 0)

@@ -135,13 +135,15 @@ class ServiceDemands:
         if spec.instances > 1:
             count += EXTRA_CANDIDATES
 
+        unnamed_homes: set[AgentId | None] = set()  # only the demand for any host gets their offers
         if spec.volumes:
             homes = Counter(self._homes.get(copy.index) for copy in copies)
             anywhere = homes.pop(None, 0)
             for home, at_home in islice(homes.items(), MAX_DEMAND_HOMES):
                 count -= at_home
                 yield replace(demand, count=at_home), (parse_constraint(f"agent=={home}"),)
-            if not anywhere and len(homes) <= MAX_DEMAND_HOMES:
+            unnamed_homes.update(islice(homes, MAX_DEMAND_HOMES, None))
+            if not anywhere and not unnamed_homes:
                 return  # there is no choice, for which further candidates would be of use
 
         if count:
@@ -151,10 +153,10 @@ class ServiceDemands:
             if version.borrowed:
                 home = self._mount_homes.get(version.borrowed[0].volume_id)
                 constraints += (parse_constraint(f"agent=={home}"),)
-            yield self._with_peers(demand, version, copies), constraints
+            yield self._with_peers(demand, version, copies, self._absent_peers(unnamed_homes)), constraints
 
-    def _with_peers(self, demand: Demand, version: Version, copies: list[Copy]) -> Demand:
-        """Tell the master which running tasks count for relations, as in `CopyCounts`.
+    def _with_peers(self, demand: Demand, version: Version, copies: list[Copy], absent: tuple[AgentId, ...]) -> Demand:
+        """Tell the master which running tasks and `absent` copies count for relations, as in `CopyCounts`.
 
         The master may count fewer tasks than the scheduler does, and then offers a host in vain. It must never keep a
         host from the service that the scheduler would take, and under GROUP_BY every miscount could do that.
@@ -177,4 +179,11 @@ class ServiceDemands:
         has_grouping = any(relation.operator is Operator.GROUP_BY for relation in relations)
         if len(ignored) > MAX_IGNORED_TASKS or (has_grouping and not is_exact):
             return demand
-        return replace(demand, group=state.spec.name, ignored_tasks=tuple(ignored))
+        return replace(demand, group=state.spec.name, ignored_tasks=tuple(ignored), absent_peers=absent)
+
+    def _absent_peers(self, excluded: Container[AgentId | None]) -> tuple[AgentId, ...]:
+        """The agents of the volumes whose copies have no task, one for each copy, except the `excluded` agents."""
+        members = self._state.members
+        down = (copy.index for copy in self._watched if not copy.task_id and copy.index in members)
+        homes = (self._homes[index] for index in down if index in self._homes)
+        return tuple(islice((home for home in homes if home not in excluded), MAX_IGNORED_TASKS))

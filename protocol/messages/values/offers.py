@@ -136,6 +136,8 @@ class Demand(Value, frozen=True):
     balanced: bool = False
     """True: a gang that consists of this demand gets as many zones and agents as have room. Unlike with `spread`, its
     tasks share agents if there are too few."""
+    absent_peers: Few[Id[AgentId]] = ()
+    """For each member of `group` that has no task now, the agent to which it will return. Relations count it there."""
 
 
 class KeptRoom(Value, frozen=True):

@@ -8,8 +8,8 @@ import pytest
 
 from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.simulation.judge.record import EndedBy
-from mesos_actor.testing import BrokenPromise, SimCluster
-from tests.simulation.judge.scenes import batch, hosts, service
+from mesos_actor.testing import BrokenPromise, SimCluster, workload
+from tests.simulation.judge.scenes import batch, hosts, runs_of, service
 
 PORT: dict[str, Any] = {"ports": {"http": 1_050}}
 
@@ -73,3 +73,20 @@ def test_a_host_that_a_job_has_declined_is_not_emptied_for_it_again(monkeypatch:
     assert 0 < len(victims(sim)) <= 2
     with pytest.raises(BrokenPromise, match="preemption-pays"):  # the judge knows nothing of the planted reason
         sim.check()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("constraint", "copies"), [("hostname:UNIQUE", 2), ("hostname:MAX_PER:2", 4), ("rack:UNIQUE", 1)]
+)
+def test_nothing_is_killed_for_a_copy_that_the_volume_of_a_failed_copy_keeps_away(constraint: str, copies: int) -> None:
+    sim = hosts("cpus:4;disk:1000", "cpus:4;disk:1000")
+    idle_guarantee = workload.SetQuota(0, "other", guarantee_cpus=3)  # so no free room is offered, and declined, first
+    keys: dict[str, Any] = {"command": ["sim-task", "0.1", "1"], "volume": {"name": "data", "size": 64}}
+    failing = service(1, "db", role="a", instances=copies + 1, constraints=[constraint], **keys)
+    sim.play([idle_guarantee, failing, batch(20, "low", 1_000, role="a", priority=-1, instances=5 - copies)])
+    sim.run(80)
+
+    assert len({run.index for run in runs_of(sim, "db")}) == copies
+    assert len(runs_of(sim, "t.")) == 5 - copies
+    assert victims(sim) == []

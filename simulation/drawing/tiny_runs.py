@@ -69,6 +69,8 @@ def draw_tiny_runs(seed: int) -> Iterator[Trial]:
 
 def _draw_calm_trial(rng: random.Random, seed: int) -> Trial:
     feature = rng.choice(FEATURES)
+    if feature == "priorities" and seed % 2:
+        feature = "guarantees"  # the other reason to preempt
     sizes = () if feature == "pools" else rng.choice(((2,), (3,), (4,), (2, 2), (2, 2, 2)))
     machines = tuple(Machine(resources=job_files.resources(cpus)) for cpus in sizes)
     shape = ClusterShape(masters=1, agents=0, machines=machines, preemption_min_age_ms=5_000, boot_s=10)
@@ -81,6 +83,8 @@ def _draw_calm_trial(rng: random.Random, seed: int) -> Trial:
         for role in ("a", "a/x"):
             limits = {"limit_cpus": rng.choice((3, 6)), "each_user_cpus": rng.choice((0, 2))}
             steps.append(workload.SetQuota(SECOND_US, role, by_file=rng.random() < 0.5, **limits))
+    if feature == "guarantees":  # after the first job has started, or the guarantee would stay idle
+        steps.append(workload.SetQuota((FIRST_JOB_S + BETWEEN_JOBS_S // 2) * SECOND_US, "b", guarantee_cpus=2))
 
     for number in range(rng.choice((1, 2) if feature in ("pools", "plain") else (2, 3, 4))):
         at_us = (FIRST_JOB_S + BETWEEN_JOBS_S * number) * SECOND_US
@@ -104,6 +108,8 @@ def _draw_job(rng: random.Random, feature: str, number: int) -> File:
         task |= {"gang": True, "instances": 2}
     if feature == "priorities":
         file["priority"] = rng.choice((0, 0, 2))
+    if feature == "guarantees" and number:
+        file["role"] = rng.choice(("a", "b", "b"))
     return file | {"task": [task]}
 
 

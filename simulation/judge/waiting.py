@@ -246,7 +246,8 @@ def _yields_to(room: Vacancies, job: JobTrace, request: Request) -> bool:
         highest = max(file.priority for file in facts.files(job, room.time_s, room.time_s))
         return job.user == request.job.user and highest < lowest
 
-    quotas = facts.quotas(0, room.time_s)
+    # Another role's limit shields none of its tasks.
+    quotas = [quota for quota in facts.quotas(0, room.time_s) if quota.guarantees or is_within(quota.role, role)]
     if len(quotas) != 1 or quotas[0].role != role or "/" in role + job.file.role:
         return False
     return _is_within_guarantee(room, request, quotas[0].guarantees)

@@ -577,6 +577,18 @@ OF_PULLS = (
 )
 """The same for `pulls-are-awaited`."""
 
+OF_GUARANTEES = (
+    Bug(
+        "guarantee-preempts-nothing",
+        "preemption",
+        "A role below its guarantee waits until the tasks of other roles end by themselves.",
+        "actors.scheduling.preemption.victims",
+        old="return self._yields_to_priority(holder) or self._yields_to_guarantee(holder, by_use=by_use)",
+        new="return self._yields_to_priority(holder)",
+    ),
+)
+"""The same for the guarantees in `work-starts`."""
+
 OF_INTERFACES = (
     Bug(
         "slurm-hides-exit-code",
@@ -950,6 +962,7 @@ PLANTABLE = BUGS | {
         *OF_RESULTS,
         *OF_SWEEPS,
         *OF_PULLS,
+        *OF_GUARANTEES,
         *OF_INTERFACES,
         *OF_LASTING_FAULTS,
         *OF_EXECUTORS,

@@ -405,6 +405,14 @@ def guarantees_exceed_the_hosts() -> SimCluster:
     return sim
 
 
+@shows("guarantee-preempts-nothing")
+def role_with_a_limit_holds_a_guarantee() -> SimCluster:
+    sim = hosts("cpus:2")
+    quotas = [workload.SetQuota(SECOND_US, "a", limit_cpus=4), workload.SetQuota(15 * SECOND_US, "b", guarantee_cpus=1)]
+    sim.play([*quotas, batch(3, "first", 250, role="a", instances=2), batch(30, "second", 10, "bo", role="b")])
+    return sim
+
+
 @shows("elastic-minimum-yields")
 def scaled_service_is_above_its_share() -> SimCluster:
     sim = hosts("cpus:4")

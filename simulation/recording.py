@@ -45,8 +45,8 @@ class Recording:
         """Under hypothesis: calls the test again with the arguments of its latest example."""
         self.tolerates_unfit_jobs = False
         """The pytest setting `sim_tolerates_unfit_jobs`."""
-        self.drawn_steps = False
-        """Whether a state machine drives the clusters. Its steps, which hypothesis prints, replace the replay file."""
+        self.machine = ""
+        """The full name of the state machine's class, if one drives the clusters. Hypothesis repeats its steps."""
         self.draws_faults = False
         """Whether the test has used `fault_plans`."""
         self._has_met_fault = False

@@ -108,6 +108,8 @@ def _read(path: Path) -> Replay:
         raise pytest.UsageError(f"--sim-replay {error}") from None
     if not found.test:
         raise pytest.UsageError(f"--sim-replay {path}: is no test's; play it by: mesos-actor replay {path}")
+    if found.machine:
+        raise pytest.UsageError(f"--sim-replay {path}: holds no steps of its state machine; run: pytest '{found.test}'")
     return found
 
 
@@ -176,11 +178,32 @@ def _doubts(item: pytest.Item) -> list[str]:
         return []
     replay = item.config.stash.get(_REPLAY, None)
     if replay is None:
-        return recording.blind_spots()
+        return [*recording.blind_spots(), *_recall_failure(recording.machine, item.config.rootpath)]
 
-    failure = replay.broken.text.partition("\n")[0].removesuffix("; the last events:")
     digest = recording.sims[-1].world.digest if recording.sims else ""
-    return [f"The replay did not repeat the failure: {failure}", *replay.explain_pass(digest, item.config.rootpath)]
+    causes = replay.explain_pass(digest, item.config.rootpath)
+    return [f"The replay did not repeat the failure: {_headline(replay)}", *causes]
+
+
+def _recall_failure(machine: str, root: Path) -> list[str]:
+    """Return what has changed since this state machine failed. Hypothesis forgets an example that passes, silently."""
+    from ...protocol.errors import InvalidInput
+    from ..runs.replay import DIRECTORY, path_for, read_replay
+
+    path = path_for(machine, root / DIRECTORY)
+    if not machine or not path.exists():
+        return []
+    advice = f"If you have fixed the mistake, delete {path.relative_to(root)}."
+    try:
+        earlier = read_replay(path)
+    except InvalidInput as error:
+        return [f"This state machine has failed before, but the record is unreadable: {error}", advice]
+    causes = earlier.explain_pass("", root)
+    return [f"This run did not repeat the state machine's last failure: {_headline(earlier)}", *causes, advice]
+
+
+def _headline(replay: Replay) -> str:
+    return replay.broken.text.partition("\n")[0].removesuffix("; the last events:")
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:

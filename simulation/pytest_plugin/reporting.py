@@ -65,16 +65,14 @@ class Failure:
         """The report section. The replay file is written below the root of the tests."""
         is_shrunk = self._may_be_repeated() and self._shrink()
         world = self._sim.world
-        again, file = (STEPS, None) if self._recording.drawn_steps else self._write_down(world.plan)
+        again, file = self._write_down(world.plan)
         if isinstance(self._error, BrokenPromise):
             lines = [tell_story(self._sim, self._error.breach, met(world.plan), [again])]
         else:
             drawn = self._drawn if is_shrunk else None
-            workload = [] if self._recording.drawn_steps else tell_workload(self._sim)
+            workload = [] if self._recording.machine else tell_workload(self._sim)
             text = _words(self._error)
             lines = [tell(world, text, met(world.plan), drawn=drawn, workload=workload, again=[again], file=file)]
-        if self._recording.drawn_steps:  # no file knows this run, so nothing can explain later why the steps pass
-            lines.append(Origin.of_process(self._item.config.rootpath, ()).advise_on_sets())
         if _broken(self._error).what in ("outcome", "liveness"):  # any other error names its cause itself
             lines[:0] = _describe_failed_task(self._sim)
         if unmet := world.plan.unmet():
@@ -98,7 +96,7 @@ class Failure:
     def _may_be_repeated(self) -> bool:
         """Whether the test can be run again: hypothesis does so anyway, or it uses no fixture but `sim`."""
         item = self._item
-        if self._recording.replays or self._recording.drawn_steps or not isinstance(item, pytest.Function):
+        if self._recording.replays or self._recording.machine or not isinstance(item, pytest.Function):
             return False
         if self._recording.last_call is not None:
             return True
@@ -171,15 +169,17 @@ class Failure:
         return [self._item.path, *(Path(name) for name in names if name)]
 
     def _write_down(self, plan: Plan) -> tuple[str, Path | None]:
-        """Write the replay file. Returns the command that plays it, and the place for the whole report."""
+        """Write the replay file. Returns how to repeat the run, and the place for the whole report."""
         work: Any = msgspec.to_builtins(self._recording.work)
+        machine = self._recording.machine
         replay = Replay(
             broken=_broken(self._error),
             test=self._recording.test,
+            machine=machine,
             seed=self._sim.world.seed,
             faults=plan.faults(),
             work=tuple(work),
-            digest=self._sim.world.digest,
+            digest="" if machine else self._sim.world.digest,  # a search that passes ends with another example
             origin=Origin.of_process(self._item.config.rootpath, self._source_files()),
         )
         try:
@@ -187,7 +187,8 @@ class Failure:
         except StorageError as error:
             return f"(no replay file: {error})", None
         shown = path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
-        return f"pytest '{self._recording.test}' --sim-replay {shown}", shown.with_suffix(".txt")
+        again = STEPS if machine else f"pytest '{self._recording.test}' --sim-replay {shown}"
+        return again, shown.with_suffix(".txt")
 
 
 def _describe_failed_task(sim: SimCluster) -> list[str]:

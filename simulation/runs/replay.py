@@ -49,10 +49,10 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         sentences = [f"{name} has changed since." for name in changed]
         if now.string_hash != self.string_hash:
             cause = "Strings have other hashes in this process, so a set of strings has another order."
-            sentences.append(f"{cause} {self.advise_on_sets()}")
+            sentences.append(f"{cause} {self._advise_on_sets()}")
         return sentences
 
-    def advise_on_sets(self) -> str:
+    def _advise_on_sets(self) -> str:
         """Return a sentence that says how to get this process's order of sets again."""
         hashes = f"PYTHONHASHSEED={self.hash_seed}" if self.hash_seed else "several values of PYTHONHASHSEED"
         return f"If your code loops over a set or pops from one, replay with {hashes}, and then sort that set."
@@ -74,6 +74,8 @@ class Replay(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forb
     trial: Trial | None = None
     test: str = ""
     """The node id of a pytest test, which builds the cluster and drives it."""
+    machine: str = ""
+    """The state machine that `test` ran. The file then holds no steps, and only explains why a later run passes."""
     seed: int = 0
     faults: tuple[AnyFault, ...] = ()
     """The faults of `test`; a trial has its own."""
@@ -107,15 +109,20 @@ class Replay(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forb
         return _INNERMOST.sub(lambda found: " ".join(map(str.strip, found[1].split("\n"))), text) + "\n"
 
     def write(self, directory: Path) -> Path:
-        """Write the file under a name derived from its content, and return the path. Raises StorageError."""
+        """Write the file under a name derived from its machine or content, and return the path. Raises StorageError."""
         text = self.to_json()
-        path = directory / f"{hashlib.blake2b(text.encode(), digest_size=4).hexdigest()}.json"
+        path = path_for(self.machine or text, directory)
         try:
             directory.mkdir(parents=True, exist_ok=True)
             path.write_text(text)
         except OSError as error:
             raise StorageError(f"{path}: cannot be written: {error.strerror}; choose another directory") from error
         return path
+
+
+def path_for(key: str, directory: Path) -> Path:
+    """Return the path of the file with this content, or of the latest failure of the state machine with this name."""
+    return directory / f"{hashlib.blake2b(key.encode(), digest_size=4).hexdigest()}.json"
 
 
 def read_replay(path: Path) -> Replay:

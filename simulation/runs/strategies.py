@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from ...actors.actor import SECOND_US
 from .. import recording
 from ..build import cluster
+from ..cluster.agents import SimAgent
 from ..cluster.cluster import MAX_UNREST, SimCluster
 from ..cluster.frameworks import SimFramework
 from ..cluster.workload import AddAgent, AnyStep, DoChores, KillTask, RunJob, Transfer, Weigh, sleepers
@@ -47,6 +48,8 @@ STEP_GAPS_S = (0, 0.01, 1, 5, 10, 15)
 """The time after a step of a state machine. Ten steps span most of the plan, and some steps still race each other."""
 STEADY_WITHIN_S = 60
 """A scheduler that runs for ever may be in the middle of a launch when the time to settle is up."""
+MAX_MACHINE_AGENTS = 6
+"""A state machine adds no agent beyond this number, apart from those that replace a lost one."""
 
 
 def _draw_seeds(draw: st.DrawFn, count: int) -> tuple[int, ...]:
@@ -163,10 +166,11 @@ def workloads(draw: st.DrawFn, *, max_steps: int = 5, within_s: float = 20.0) ->
 
 
 def _strand_more_often(plan: Plan) -> Plan:
-    """A state machine's example costs more than another one, so more of its examples must meet an unreachable task."""
+    """Hypothesis tries each plan with several series of steps, so a short search holds few plans. Most of those plans
+    must therefore make a task unreachable."""
     (drawn,) = plan.faults()
     assert isinstance(drawn, RandomFaults)
-    return Plan.of([replace(drawn, strands_a_task=drawn.strands_a_task or drawn.seed % 3 == 1)])
+    return Plan.of([replace(drawn, strands_a_task=drawn.strands_a_task or drawn.seed % 4 != 0)])
 
 
 def _has_running_scheduler(sim: SimCluster) -> bool:
@@ -210,7 +214,7 @@ class ClusterMachine(RuleBasedStateMachine):
             plan: The faults of the run.
         """
         if recording.current is not None:
-            recording.current.drawn_steps = True
+            recording.current.machine = f"{type(self).__module__}.{type(self).__qualname__}"
         self._gap_rng.seed(repr(plan))
         self.sim = self.make(plan)
 
@@ -255,18 +259,50 @@ class ClusterMachine(RuleBasedStateMachine):
         Args:
             number: Any number; it chooses which.
         """
-        self.sim.agents[number % len(self.sim.agents)].crash()
+        self._agent(number).crash()
 
     @rule(number=st.integers(0, 5))
     def start_agent(self, number: int) -> None:
-        """Restart an agent that is down.
+        """Restart an agent that is down, unless its host is lost for good.
 
         Args:
             number: Any number; it chooses which.
         """
-        self.sim.agents[number % len(self.sim.agents)].start()
+        self._agent(number).start()
 
-    @precondition(lambda self: len(self.sim.agents) < 6)
+    @rule(number=st.integers(0, 5))
+    def replace_agent(self, number: int) -> None:
+        """A host loses power and never returns. A new host with the same resources and attributes joins.
+
+        Args:
+            number: Any number; it chooses which.
+        """
+        lost = self._agent(number)
+        lost.host.gone = True
+        lost.crash(machine=True)
+
+        settings = {**self.sim.agent_settings, "attributes": lost.settings.attributes}
+        self.sim.add_agent(lost.settings.resources, settings=settings, runs=lost.runs)
+
+    @rule(nth=st.integers(0, 9))
+    def crash_task(self, nth: int) -> None:
+        """A running process of one of your own frameworks dies of SIGSEGV.
+
+        Args:
+            nth: Any number; it chooses among those processes.
+        """
+        own_ids = {mine.framework_id for mine in self.sim.own_frameworks}
+        running = [
+            (agent, container_id)
+            for agent in self._remaining_agents()
+            for container_id in agent.running()
+            if agent.survivors.containers[container_id].launch.framework_id in own_ids
+        ]
+        if running:
+            agent, container_id = running[nth % len(running)]
+            agent.crash_container(container_id)
+
+    @precondition(lambda self: len(self._remaining_agents()) < MAX_MACHINE_AGENTS)
     @rule()
     def add_agent(self) -> None:
         """Add an agent."""
@@ -293,6 +329,13 @@ class ClusterMachine(RuleBasedStateMachine):
         mine = self._framework(number)
         if mine is not None and not mine.ended and not mine.host.gone:
             mine.start()
+
+    def _remaining_agents(self) -> list[SimAgent]:
+        return [agent for agent in self.sim.agents if not agent.host.gone]
+
+    def _agent(self, number: int) -> SimAgent:
+        agents = self._remaining_agents()
+        return agents[number % len(agents)]
 
     def _framework(self, number: int) -> SimFramework | None:
         found = self.sim.frameworks

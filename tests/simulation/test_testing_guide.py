@@ -21,6 +21,7 @@ PIECES = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 @pytest.mark.slow
 def test_the_tests_of_the_guide_pass(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(str(ROOT / "examples" / "three_worlds"))
+    monkeypatch.syspath_prepend(str(ROOT / "examples" / "mistakes"))
     for number, piece in enumerate(PIECES):
         if "def test_" in piece or "TestCase" in piece:
             (pytester.path / f"test_guide_{number}.py").write_text(piece)

@@ -26,6 +26,30 @@ def test_it(sim):
     sim.run(1)
     assert picky.first == {expected!r}
 """
+MACHINE = """
+from hypothesis import Phase, settings
+from mesos_actor.testing import SIM_SETTINGS, ClusterMachine, Plan
+from picky import Picky
+
+
+class Machine(ClusterMachine):
+    MASTERS, AGENTS = 1, 1
+
+    def make(self, plan):
+        sim = super().make(plan)
+        picky = sim.spawn(Picky())
+        sim.run(1)
+        assert picky.first == {expected!r}
+        return sim
+
+
+TestSearch = Machine.TestCase
+TestSearch.settings = settings(SIM_SETTINGS, max_examples=1, stateful_step_count=1, phases=[Phase.reuse, Phase.generate])
+
+
+def test_steps():
+    Machine().begin(plan=Plan.of([]))
+"""
 SEARCH = """
 from hypothesis import given, settings
 from mesos_actor import Framework, Resources, command_task
@@ -47,21 +71,26 @@ def test_it(plan):
 """
 
 
-def test_a_replay_that_passes_names_the_hashes(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_machine", [False, True])
+def test_a_replay_that_passes_names_the_hashes(
+    is_machine: bool, pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def first_with(hash_seed: int) -> str:
         monkeypatch.setenv("PYTHONHASHSEED", str(hash_seed))
         return pytester.runpython_c("print({'index', 'body'}.pop())").outlines[0]
 
     failing = first_with(0)
-    pytester.makepyfile(picky=SCHEDULER, test_it=TEST.format(expected="body" if failing == "index" else "index"))
-    pytester.runpytest_subprocess().assert_outcomes(failed=1)
+    test = MACHINE if is_machine else TEST
+    pytester.makepyfile(picky=SCHEDULER, test_it=test.format(expected="body" if failing == "index" else "index"))
+    pytester.runpytest_subprocess("-k", "not test_steps").assert_outcomes(failed=1)
     (file,) = (pytester.path / ".sim-failures").glob("*.json")
     assert any(first_with(hash_seed) != failing for hash_seed in range(1, 30))
 
-    result = pytester.runpytest_subprocess("--sim-replay", str(file))
+    again = ["-k", "not test_steps"] if is_machine else ["--sim-replay", str(file)]
+    result = pytester.runpytest_subprocess(*again)
 
     result.assert_outcomes(passed=1)
-    result.stdout.fnmatch_lines(["*did not repeat the failure*", "*other hashes*replay with PYTHONHASHSEED=0,*"])
+    result.stdout.fnmatch_lines(["*did not repeat the*failure*", "*other hashes*replay with PYTHONHASHSEED=0,*"])
     result.stdout.no_fnmatch_line("*has changed since*")
 
 
@@ -77,6 +106,22 @@ def test_a_replay_that_passes_names_the_changed_file(pytester: pytest.Pytester) 
     result.stdout.fnmatch_lines(["*did not repeat the failure*", "  picky.py has changed since."])
     result.stdout.no_fnmatch_line("*hashes*")
     result.stdout.no_fnmatch_line("*test_it.py has changed*")
+
+
+def test_the_pasted_steps_of_a_machine_name_the_changed_file_until_the_record_is_deleted(
+    pytester: pytest.Pytester,
+) -> None:
+    pytester.makepyfile(picky=SCHEDULER, test_it=MACHINE.format(expected="title"))
+    pytester.runpytest("-k", "not test_steps").assert_outcomes(failed=1)
+    (file,) = (pytester.path / ".sim-failures").glob("*.json")
+    pytester.makepyfile(picky=SCHEDULER.replace('"index", "body"', '"title"'))
+
+    result = pytester.runpytest("-k", "not TestSearch")
+
+    result.assert_outcomes(passed=1)
+    result.stdout.fnmatch_lines(["*did not repeat the*", "  picky.py has changed since.", f"*delete*{file.name}."])
+    file.unlink()
+    pytester.runpytest().stdout.no_fnmatch_line("*did not repeat*")
 
 
 @pytest.mark.parametrize(

@@ -221,8 +221,10 @@ TestMachine.settings = settings(
     result.stdout.fnmatch_lines(
         ["*state.submit(*", "*Captured simulation call*", "No fault was needed.", "again: by the steps of the *"]
     )
-    result.stdout.fnmatch_lines(["again: by the steps*", "If your code loops over a set*PYTHONHASHSEED*"])
-    assert not (pytester.path / ".sim-failures").exists()
+    (file,) = (pytester.path / ".sim-failures").glob("*.json")
+    pytester.runpytest("--sim-replay", str(file)).stderr.fnmatch_lines(
+        ["*holds no steps*run: pytest 'test_machine.py*"]
+    )
 
 
 @pytest.mark.thorough

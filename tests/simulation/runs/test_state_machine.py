@@ -105,6 +105,32 @@ def test_an_idle_moment_ends_no_example_while_the_scheduler_runs(is_crashed: boo
     assert [process.task_id for process in machine.sim.ledger() if process.works_at(machine.sim.now_s)] == ["server"]
 
 
+def test_a_replaced_host_never_returns_and_its_successor_has_the_same_resources() -> None:
+    machine = begun(Framework())
+    lost = machine.sim.add_agent("cpus:7;mem:64", {"rack": "b"})
+    machine.sim.run(1)
+
+    machine.replace_agent(number=3)
+    for number in range(6):
+        machine.start_agent(number=number)
+    machine.teardown()
+
+    successor = machine.sim.agents[-1]
+    assert [agent for agent in machine.sim.agents if not agent.up] == [lost]
+    assert successor.settings.resources == lost.settings.resources
+    assert successor.settings.attributes == lost.settings.attributes
+
+
+def test_a_crashed_task_is_reported_as_failed() -> None:
+    machine = begun(One(command_task("server", ["sleep", "100000"], ONE_CPU)))
+    machine.sim.run(2)
+
+    machine.crash_task(nth=4)
+    machine.sim.run(2)
+
+    assert machine.sim.frameworks[0].states("server")[-1] is TaskState.FAILED
+
+
 def test_a_server_excuses_no_batch_that_never_ends() -> None:
     machine = begun(One(command_task("server", ["sleep", "100000"], ONE_CPU)))
     machine.submit(tasks=1, milliseconds=100_000_000)

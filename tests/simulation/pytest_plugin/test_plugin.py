@@ -210,7 +210,7 @@ class Machine(ClusterMachine):
 
 TestMachine = Machine.TestCase
 TestMachine.settings = settings(
-    SIM_SETTINGS, max_examples=20, stateful_step_count=3, database=None, derandomize=True
+    SIM_SETTINGS, max_examples=100, stateful_step_count=3, database=None, derandomize=True
 )
 """
     )

@@ -10,6 +10,7 @@ import random
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
@@ -18,6 +19,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.scheduler import Teardown
 from .. import recording
 from ..build import cluster
 from ..cluster.agents import SimAgent
@@ -175,6 +178,13 @@ def _strand_more_often(plan: Plan) -> Plan:
 
 def _has_running_scheduler(sim: SimCluster) -> bool:
     return any(mine.up and not mine.ended for mine in sim.own_frameworks)
+
+
+def _cancel_abandoned_jobs(sim: SimCluster) -> None:
+    """A scheduler that stops while no master answers exits all the same, with a warning. Its tasks would stay for its
+    failover timeout, so an operator cancels its job."""
+    for warning in sim.world.logged("teardown_unconfirmed"):
+        sim.clients.ask(partial(Teardown, FrameworkId(str(warning["framework"]))))
 
 
 class ClusterMachine(RuleBasedStateMachine):
@@ -358,6 +368,7 @@ class ClusterMachine(RuleBasedStateMachine):
         # An idle moment shows nothing while a scheduler runs, since that may still wait for an offer or a timer.
         with suppress(NotReached):
             sim.until(lambda: not _has_running_scheduler(sim), CALM_BOUND_S)
+        _cancel_abandoned_jobs(sim)
         if not _has_running_scheduler(sim):
             sim.settle(CALM_BOUND_S)
             return

@@ -131,6 +131,23 @@ def test_a_crashed_task_is_reported_as_failed() -> None:
     assert machine.sim.frameworks[0].states("server")[-1] is TaskState.FAILED
 
 
+def test_a_scheduler_may_stop_while_no_master_hears_it() -> None:
+    class Stops(One):
+        def on_posted(self, value: object) -> None:
+            self.stop()
+
+    scheduler = Stops(command_task("server", ["sleep", "100000"], ONE_CPU), failover_timeout_s=86_400)
+    machine = begun(scheduler)
+    machine.sim.faults.isolate(scheduler, at_s=2)
+    machine.sim.run(3)
+    scheduler.post("stop")
+
+    machine.teardown()
+
+    (server,) = machine.sim.ledger()
+    assert 60 <= server.end_s <= machine.sim.now_s
+
+
 def test_a_server_excuses_no_batch_that_never_ends() -> None:
     machine = begun(One(command_task("server", ["sleep", "100000"], ONE_CPU)))
     machine.submit(tasks=1, milliseconds=100_000_000)

@@ -44,7 +44,8 @@ class Machine(ClusterMachine):
 
 
 TestSearch = Machine.TestCase
-TestSearch.settings = settings(SIM_SETTINGS, max_examples=1, stateful_step_count=1, phases=[Phase.reuse, Phase.generate])
+phases = [Phase.reuse, Phase.generate]
+TestSearch.settings = settings(SIM_SETTINGS, max_examples=1, stateful_step_count=1, phases=phases)
 
 
 def test_steps():

@@ -305,8 +305,8 @@ class ClusterMachine(RuleBasedStateMachine):
         running = [
             (agent, container_id)
             for agent in self._remaining_agents()
-            for container_id in agent.running()
-            if agent.survivors.containers[container_id].launch.framework_id in own_ids
+            for container_id, container in agent.survivors.containers.items()
+            if not container.ended and container.launch.framework_id in own_ids
         ]
         if running:
             agent, container_id = running[nth % len(running)]

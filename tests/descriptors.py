@@ -10,9 +10,11 @@ from pathlib import Path
 
 def open_descriptors() -> dict[int, str]:
     """Return this process's descriptors, each with what it leads to."""
-    # The listing has a descriptor of its own, which is closed again when the entries are looked at.
-    entries = list(Path("/proc/self/fd").iterdir())
-    return {int(entry.name): str(entry.readlink()) for entry in entries if entry.is_symlink()}
+    targets = {}
+    for entry in list(Path("/proc/self/fd").iterdir()):
+        with contextlib.suppress(FileNotFoundError):  # the listing's own descriptor, or one that a thread has closed
+            targets[int(entry.name)] = str(entry.readlink())
+    return targets
 
 
 @contextlib.contextmanager

@@ -18,11 +18,11 @@ from typing import Any, ClassVar, Protocol, TypeVar
 
 import msgspec
 
-from ..protocol.ids import Address, Node, Principal
-from ..protocol.messages.base import Message, Record
-from ..protocol.ownership import LOCAL
-from ..protocol.senders import Sender, UserBacklog
-from .wall_clock import WallClock
+from mesos_actor.actors.wall_clock import WallClock
+from mesos_actor.protocol.ids import Address, Node, Principal
+from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.senders import Sender, UserBacklog
 
 SECOND_US = 1_000_000
 """Microseconds in a second: every time inside an actor is a whole number of microseconds."""

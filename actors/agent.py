@@ -53,11 +53,45 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from ..protocol.ids import Address, ContainerId, FrameworkId, Node, address
-from ..protocol.job_keys import LIMITED_PRINCIPAL
-from ..protocol.known_masters import KnownMasters
-from ..protocol.location import copied
-from ..protocol.messages.agents import (
+from mesos_actor.actors.actor import Actor, Context, anybody, handles
+from mesos_actor.actors.agent_parts.agent_access import ACCESS_KEY, CLIENTS_KEY, AgentAccess, AgentKeys
+from mesos_actor.actors.agent_parts.agent_resources import RESOURCES_KEY, AgentResources, VolumeSizes
+from mesos_actor.actors.agent_parts.arrays import delete_ended
+from mesos_actor.actors.agent_parts.checkpoints import Checkpoints
+from mesos_actor.actors.agent_parts.checks import Checks
+from mesos_actor.actors.agent_parts.client_requests import SANDBOX, ClientRequests, resolve_limited
+from mesos_actor.actors.agent_parts.configuration import Configuration
+from mesos_actor.actors.agent_parts.disk_pressure import DiskPressure
+from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
+from mesos_actor.actors.agent_parts.executors import Executors
+from mesos_actor.actors.agent_parts.file_syncs import FileSyncs
+from mesos_actor.actors.agent_parts.gpu_use import GpuUse
+from mesos_actor.actors.agent_parts.health import HEALTH, Health
+from mesos_actor.actors.agent_parts.idle_limits import IdleLimits
+from mesos_actor.actors.agent_parts.image_lookups import ImageLookups
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
+from mesos_actor.actors.agent_parts.leaving.departure import Departure
+from mesos_actor.actors.agent_parts.leaving.shutdown import Shutdown
+from mesos_actor.actors.agent_parts.recovery import RECOVER_TIMER, Recovery
+from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
+from mesos_actor.actors.agent_parts.samples import Samples
+from mesos_actor.actors.agent_parts.speed import Speed
+from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
+from mesos_actor.actors.agent_parts.task_queues import TaskQueues
+from mesos_actor.actors.agent_parts.tasks import Tasks
+from mesos_actor.actors.agent_parts.update_streams import UpdateStreams
+from mesos_actor.actors.agent_parts.uptime import Uptime
+from mesos_actor.actors.agent_parts.workload import Workload
+from mesos_actor.actors.composition import Composition, Extensions, on_event, timer
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.actors.live_settings import apply_settings
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.actors.sharing.oversubscription import Oversubscription
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, address
+from mesos_actor.protocol.job_keys import LIMITED_PRINCIPAL
+from mesos_actor.protocol.known_masters import KnownMasters
+from mesos_actor.protocol.location import copied
+from mesos_actor.protocol.messages.agents import (
     Ping,
     Pong,
     RecalledTasks,
@@ -68,8 +102,8 @@ from ..protocol.messages.agents import (
     RunTasks,
     ShutdownAgent,
 )
-from ..protocol.messages.base import Message
-from ..protocol.messages.containers import (
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import (
     CollectGarbage,
     ContainerFailed,
     ContainersRecovered,
@@ -81,47 +115,13 @@ from ..protocol.messages.containers import (
     ReportSlowStarts,
     SlowContainer,
 )
-from ..protocol.messages.health import LAUNCHER, OLD_LAUNCHER, AcceptResources, CheckHost, has_lasted_too_long
-from ..protocol.messages.records import AgentIdentityRecord
-from ..protocol.messages.reload import ApplySettings
-from ..protocol.messages.values import AgentInfo
-from ..protocol.senders import Sender
-from ..protocol.task_state import Reason
-from ..protocol.validation.task_queue import array_error
-from .actor import Actor, Context, anybody, handles
-from .agent_parts.agent_access import ACCESS_KEY, CLIENTS_KEY, AgentAccess, AgentKeys
-from .agent_parts.agent_resources import RESOURCES_KEY, AgentResources, VolumeSizes
-from .agent_parts.arrays import delete_ended
-from .agent_parts.checkpoints import Checkpoints
-from .agent_parts.checks import Checks
-from .agent_parts.client_requests import SANDBOX, ClientRequests, resolve_limited
-from .agent_parts.configuration import Configuration
-from .agent_parts.disk_pressure import DiskPressure
-from .agent_parts.exec_sessions import ExecSessions
-from .agent_parts.executors import Executors
-from .agent_parts.file_syncs import FileSyncs
-from .agent_parts.gpu_use import GpuUse
-from .agent_parts.health import HEALTH, Health
-from .agent_parts.idle_limits import IdleLimits
-from .agent_parts.image_lookups import ImageLookups
-from .agent_parts.launches import CONTAINERIZER
-from .agent_parts.leaving.departure import Departure
-from .agent_parts.leaving.shutdown import Shutdown
-from .agent_parts.recovery import RECOVER_TIMER, Recovery
-from .agent_parts.registration import IDENTITY_KEY, Registration
-from .agent_parts.samples import Samples
-from .agent_parts.speed import Speed
-from .agent_parts.status_updates import StatusUpdates
-from .agent_parts.task_queues import TaskQueues
-from .agent_parts.tasks import Tasks
-from .agent_parts.update_streams import UpdateStreams
-from .agent_parts.uptime import Uptime
-from .agent_parts.workload import Workload
-from .composition import Composition, Extensions, on_event, timer
-from .conditions import Conditions
-from .live_settings import apply_settings
-from .settings import AgentSettings
-from .sharing.oversubscription import Oversubscription
+from mesos_actor.protocol.messages.health import LAUNCHER, OLD_LAUNCHER, AcceptResources, CheckHost, has_lasted_too_long
+from mesos_actor.protocol.messages.records import AgentIdentityRecord
+from mesos_actor.protocol.messages.reload import ApplySettings
+from mesos_actor.protocol.messages.values import AgentInfo
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import Reason
+from mesos_actor.protocol.validation.task_queue import array_error
 
 GC_TIMER = "gc"
 END_TIMER = "end"

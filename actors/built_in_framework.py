@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar
 
-from ..protocol.ids import OperationId, TaskId
-from ..protocol.messages.clients import QueryResult
-from ..protocol.messages.containers import PullImage, SampleJob
-from ..protocol.messages.jobs import SubmitJob
-from ..protocol.messages.scheduler import EditTemplates, Identities, Instruction, RequestStops, Teardown
-from ..protocol.messages.values import Demand, FrameworkInfo, KeptRoom
-from .framework import Framework, info_of
+from mesos_actor.actors.framework import Framework, info_of
+from mesos_actor.protocol.ids import OperationId, TaskId
+from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.containers import PullImage, SampleJob
+from mesos_actor.protocol.messages.jobs import SubmitJob
+from mesos_actor.protocol.messages.scheduler import EditTemplates, Identities, Instruction, RequestStops, Teardown
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, KeptRoom
 
 
 class BuiltInFramework(Framework):

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from types import CodeType
 from typing import Any
 
-from ..protocol.errors import LocalError
+from mesos_actor.protocol.errors import LocalError
 
 SIMILARITY = 0.75
 """How close, from 0 to 1, a method's name must be to a callback's to count as its misspelling."""

@@ -13,13 +13,13 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol, Self
 
-from ..protocol.errors import LocalError
-from ..protocol.ids import Address, Node
-from ..protocol.messages.base import Message
-from ..protocol.messages.scheduler import Posted
-from ..protocol.senders import Sender
-from .actor import SECOND_US, Actor, Context, handles
-from .callback_names import check_attributes, provide, provided
+from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
+from mesos_actor.actors.callback_names import check_attributes, provide, provided
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import Address, Node
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.scheduler import Posted
+from mesos_actor.protocol.senders import Sender
 
 MAX_POSTED = 100_000
 """Limit on queued posted values. Beyond it `post` raises LocalError instead of dropping a value silently."""

@@ -16,11 +16,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Literal, TypeVar, get_args
 
-from ..protocol.errors import InternalError
-from ..protocol.ids import Address
-from ..protocol.messages.base import Message, Record
-from ..protocol.senders import Sender
-from .actor import Context, Guard
+from mesos_actor.actors.actor import Context, Guard
+from mesos_actor.protocol.errors import InternalError
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.senders import Sender
 
 M = TypeVar("M", bound=Callable[..., object])
 P = TypeVar("P")

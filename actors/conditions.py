@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from ..protocol.messages.bounds import MAX_CONDITION_TEXT, MAX_CONDITIONS
-from ..protocol.messages.containers import ReportCondition
-from ..protocol.messages.values import Condition
-from .actor import Context
+from mesos_actor.actors.actor import Context
+from mesos_actor.protocol.messages.bounds import MAX_CONDITION_TEXT, MAX_CONDITIONS
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.values import Condition
 
 _UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 

@@ -31,15 +31,15 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ..protocol import releases
-from ..protocol.errors import InvalidInput
-from ..protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
-from ..protocol.messages.values import Demand, Offer
-from ..protocol.resources import text as resource_text
-from ..protocol.resources.bundle import Attribute
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
+from mesos_actor.protocol.messages.values import Demand, Offer
+from mesos_actor.protocol.resources import text as resource_text
+from mesos_actor.protocol.resources.bundle import Attribute
 
 if TYPE_CHECKING:
-    from ..protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows.hosts import HostRow
 
 RELEASE = "mesos-actor"
 """The name under which constraints find a host's release."""

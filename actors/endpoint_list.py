@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from ..protocol.messages.values import NamedPort
+from mesos_actor.protocol.messages.values import NamedPort
 
 
 class Endpoint(msgspec.Struct, frozen=True):

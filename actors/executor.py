@@ -14,9 +14,12 @@ from typing import Any, NamedTuple, Self, cast
 
 from msgspec.structs import replace
 
-from ..protocol.backoff import Backoff
-from ..protocol.errors import LocalError, PeerError
-from ..protocol.ids import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.callback_names import check_callbacks, provide, provided
+from mesos_actor.actors.callbacks import CallbackActor, CallbackHost, Callbacks
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.errors import LocalError, PeerError
+from mesos_actor.protocol.ids import (
     Address,
     AgentId,
     ContainerId,
@@ -28,9 +31,9 @@ from ..protocol.ids import (
     host_of,
     node_of,
 )
-from ..protocol.messages.base import Message
-from ..protocol.messages.bounds import MAX_STATUS_BYTES, MAX_STATUS_CHARS
-from ..protocol.messages.executors import (
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_STATUS_BYTES, MAX_STATUS_CHARS
+from mesos_actor.protocol.messages.executors import (
     ExecutorAcknowledged,
     ExecutorRegistered,
     ExecutorUpdate,
@@ -40,13 +43,10 @@ from ..protocol.messages.executors import (
     RegisterExecutor,
     ShutdownYourself,
 )
-from ..protocol.messages.scheduler import FromExecutor, Refused, ToExecutor
-from ..protocol.messages.values import Statistics, Status, Task
-from ..protocol.senders import Sender
-from ..protocol.task_state import TELLABLE, TERMINAL, Source, TaskState
-from .actor import SECOND_US, Context, handles
-from .callback_names import check_callbacks, provide, provided
-from .callbacks import CallbackActor, CallbackHost, Callbacks
+from mesos_actor.protocol.messages.scheduler import FromExecutor, Refused, ToExecutor
+from mesos_actor.protocol.messages.values import Statistics, Status, Task
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TELLABLE, TERMINAL, Source, TaskState
 
 REGISTRATION_BACKOFF_US = SECOND_US
 """The longest pause between registration attempts (Mesos: MESOS_SUBSCRIPTION_BACKOFF_MAX, 2 s)."""

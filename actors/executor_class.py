@@ -16,16 +16,16 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from ..protocol.errors import InvalidInput, LocalError
-from ..protocol.ids import ExecutorId, Role
-from ..protocol.messages.jobs import EXECUTORS_LABEL
-from ..protocol.messages.values import DEFAULT_KILL_GRACE_MS, Command, Demand, ExecutorInfo, Offer, Task
-from ..protocol.messages.values.commands import WORKDIR_SCHEME
-from ..protocol.resources.bundle import Resources
-from ..protocol.validation.workdirs import WORKDIRS_LABEL
-from .callback_names import check_callbacks
-from .executor import Executor
-from .framework import Framework, executor_task, info_of, milliseconds_of
+from mesos_actor.actors.callback_names import check_callbacks
+from mesos_actor.actors.executor import Executor
+from mesos_actor.actors.framework import Framework, executor_task, info_of, milliseconds_of
+from mesos_actor.protocol.errors import InvalidInput, LocalError
+from mesos_actor.protocol.ids import ExecutorId, Role
+from mesos_actor.protocol.messages.jobs import EXECUTORS_LABEL
+from mesos_actor.protocol.messages.values import DEFAULT_KILL_GRACE_MS, Command, Demand, ExecutorInfo, Offer, Task
+from mesos_actor.protocol.messages.values.commands import WORKDIR_SCHEME
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.validation.workdirs import WORKDIRS_LABEL
 
 
 class _Binding(NamedTuple):

@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ..protocol.backoff import Backoff
-from ..protocol.messages.containers import FileData
-from ..protocol.resources.text import size_text
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.resources.text import size_text
 
 MIN_POLL_S = 0.05
 MAX_POLL_S = 1.0

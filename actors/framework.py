@@ -42,9 +42,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol, Self, cast
 
-from ..protocol.durations import duration_ms
-from ..protocol.errors import InvalidInput
-from ..protocol.ids import (
+from mesos_actor.actors.callback_names import check_callbacks, provide, provided
+from mesos_actor.actors.callbacks import Callbacks
+from mesos_actor.actors.framework_identity import FrameworkIdentity
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import (
     AgentId,
     ExecutorId,
     FrameworkId,
@@ -53,10 +56,10 @@ from ..protocol.ids import (
     Role,
     TaskId,
 )
-from ..protocol.messages.containers import FileData, PullImage, SampleJob
-from ..protocol.messages.hosts import InverseOffer
-from ..protocol.messages.jobs import SubmitJob
-from ..protocol.messages.scheduler import (
+from mesos_actor.protocol.messages.containers import FileData, PullImage, SampleJob
+from mesos_actor.protocol.messages.hosts import InverseOffer
+from mesos_actor.protocol.messages.jobs import SubmitJob
+from mesos_actor.protocol.messages.scheduler import (
     EditTemplates,
     Identities,
     Instruction,
@@ -64,7 +67,7 @@ from ..protocol.messages.scheduler import (
     RequestStops,
     Teardown,
 )
-from ..protocol.messages.values import (
+from mesos_actor.protocol.messages.values import (
     DEFAULT_KILL_GRACE_MS,
     NO_LIMITS,
     Check,
@@ -85,12 +88,9 @@ from ..protocol.messages.values import (
     Uri,
     VolumeMount,
 )
-from ..protocol.resources.bundle import Resources
-from ..protocol.resources.operations import ResourceOperation
-from ..protocol.task_state import TaskState
-from .callback_names import check_callbacks, provide, provided
-from .callbacks import Callbacks
-from .framework_identity import FrameworkIdentity
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.operations import ResourceOperation
+from mesos_actor.protocol.task_state import TaskState
 
 DEFAULT_REFUSE_S = 5.0
 """How long the rest of an accepted or declined offer is not offered again (Mesos: Filters.refuse_seconds)."""

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from ..protocol.errors import ConfigError
-from ..protocol.ids import Role, role_error
-from ..protocol.labels import PREEMPTIBLE_LABEL, PRIORITY_LABEL
-from ..protocol.messages.hosts import HANDLES_DRAINS
-from ..protocol.messages.values import FrameworkInfo
-from ..protocol.priorities import REVOCABLE_LABEL, priority_error
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import Role, role_error
+from mesos_actor.protocol.labels import PREEMPTIBLE_LABEL, PRIORITY_LABEL
+from mesos_actor.protocol.messages.hosts import HANDLES_DRAINS
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.priorities import REVOCABLE_LABEL, priority_error
 
 
 class FrameworkIdentity(NamedTuple):

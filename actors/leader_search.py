@@ -9,9 +9,9 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 
-from ..protocol.backoff import Backoff
-from ..protocol.ids import Address
-from ..protocol.known_masters import KnownMasters
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.known_masters import KnownMasters
 
 FIRST_PAUSE_US = 500_000
 """The longest first pause between two attempts; then doubled."""

@@ -8,65 +8,65 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from ..protocol.errors import InternalError
-from ..protocol.ids import Address, Node
-from ..protocol.job_keys import LIMITED_PRINCIPAL
-from ..protocol.messages.base import Message
-from ..protocol.messages.checkpoints import HOSTS_QUERY as CHECKPOINT_HOSTS_QUERY
-from ..protocol.messages.checkpoints import QUERY as CHECKPOINTS_QUERY
-from ..protocol.messages.registry import AppendAudit, FrameworkRecord, Leading, ProposalRefused
-from ..protocol.messages.scheduler import Refused
-from ..protocol.ownership import SCHEDULERS_PRINCIPAL
-from ..protocol.senders import Sender
-from .access.auditor import Auditor
-from .access.authorizer import Authorizer
-from .access.invitations import Invitations
-from .access.job_keys import JobKeys
-from .access.logins import Logins
-from .access.secrets import Secrets
-from .actor import SECOND_US, Actor, Context
-from .inspection.journal_writer import JournalWriter
-from .inspection.queries import number_position
-from .leader_state.consistency import contradictions
-from .leader_state.registry_client import COLLECT_INTERVAL_US, PendingRequest, RegistryClient
-from .leader_state.term_tables import TermPart, TermTables
-from .master_parts.changes import Watchers
-from .master_parts.checkpoints import Checkpoints
-from .master_parts.frameworks import Frameworks
-from .master_parts.given_ports import GivenPorts
-from .master_parts.image_lookups import ImageLookups
-from .master_parts.kills import Kills
-from .master_parts.launches import Launches
-from .master_parts.membership.agent_failures import AgentFailures
-from .master_parts.membership.agents import Agents, RegistrationParts
-from .master_parts.membership.earlier_ends import EarlierEnds
-from .master_parts.membership.ephemeral import EphemeralAgents
-from .master_parts.membership.history import History
-from .master_parts.membership.maintenance import Drains, Hosts
-from .master_parts.membership.removals import Removals
-from .master_parts.membership.restores import Restores
-from .master_parts.membership.upgrades import Upgrades
-from .master_parts.offers import Offers
-from .master_parts.operators import Operators
-from .master_parts.portions import PortionedWork
-from .master_parts.quarantine import Quarantine
-from .master_parts.reconciliation import Reconciling
-from .master_parts.resource_operations import ResourceOperations
-from .master_parts.sessions import Sessions
-from .master_parts.tasks import Tasks
-from .master_parts.term_metrics import TermMetrics
-from .master_parts.volume_moves import VolumeMoves
-from .master_parts.voluntary_stops import VoluntaryStops
-from .problems.reports import ProgressReports
-from .sharing.ended_copies import EndedCopies
-from .sharing.gang_launches import GangLaunches
-from .sharing.host_facts import MasterFacts
-from .sharing.past_use import PastUseWriter
-from .sharing.preemption import Preemptor
-from .sharing.quotas import Quotas
-from .sharing.startup_gate import StartupGate
-from .sharing.teams import TeamOrders
-from .sharing.time_limits import TimeLimits
+from mesos_actor.actors.access.auditor import Auditor
+from mesos_actor.actors.access.authorizer import Authorizer
+from mesos_actor.actors.access.invitations import Invitations
+from mesos_actor.actors.access.job_keys import JobKeys
+from mesos_actor.actors.access.logins import Logins
+from mesos_actor.actors.access.secrets import Secrets
+from mesos_actor.actors.actor import SECOND_US, Actor, Context
+from mesos_actor.actors.inspection.journal_writer import JournalWriter
+from mesos_actor.actors.inspection.queries import number_position
+from mesos_actor.actors.leader_state.consistency import contradictions
+from mesos_actor.actors.leader_state.registry_client import COLLECT_INTERVAL_US, PendingRequest, RegistryClient
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.changes import Watchers
+from mesos_actor.actors.master_parts.checkpoints import Checkpoints
+from mesos_actor.actors.master_parts.frameworks import Frameworks
+from mesos_actor.actors.master_parts.given_ports import GivenPorts
+from mesos_actor.actors.master_parts.image_lookups import ImageLookups
+from mesos_actor.actors.master_parts.kills import Kills
+from mesos_actor.actors.master_parts.launches import Launches
+from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
+from mesos_actor.actors.master_parts.membership.agents import Agents, RegistrationParts
+from mesos_actor.actors.master_parts.membership.earlier_ends import EarlierEnds
+from mesos_actor.actors.master_parts.membership.ephemeral import EphemeralAgents
+from mesos_actor.actors.master_parts.membership.history import History
+from mesos_actor.actors.master_parts.membership.maintenance import Drains, Hosts
+from mesos_actor.actors.master_parts.membership.removals import Removals
+from mesos_actor.actors.master_parts.membership.restores import Restores
+from mesos_actor.actors.master_parts.membership.upgrades import Upgrades
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.operators import Operators
+from mesos_actor.actors.master_parts.portions import PortionedWork
+from mesos_actor.actors.master_parts.quarantine import Quarantine
+from mesos_actor.actors.master_parts.reconciliation import Reconciling
+from mesos_actor.actors.master_parts.resource_operations import ResourceOperations
+from mesos_actor.actors.master_parts.sessions import Sessions
+from mesos_actor.actors.master_parts.tasks import Tasks
+from mesos_actor.actors.master_parts.term_metrics import TermMetrics
+from mesos_actor.actors.master_parts.volume_moves import VolumeMoves
+from mesos_actor.actors.master_parts.voluntary_stops import VoluntaryStops
+from mesos_actor.actors.problems.reports import ProgressReports
+from mesos_actor.actors.sharing.ended_copies import EndedCopies
+from mesos_actor.actors.sharing.gang_launches import GangLaunches
+from mesos_actor.actors.sharing.host_facts import MasterFacts
+from mesos_actor.actors.sharing.past_use import PastUseWriter
+from mesos_actor.actors.sharing.preemption import Preemptor
+from mesos_actor.actors.sharing.quotas import Quotas
+from mesos_actor.actors.sharing.startup_gate import StartupGate
+from mesos_actor.actors.sharing.teams import TeamOrders
+from mesos_actor.actors.sharing.time_limits import TimeLimits
+from mesos_actor.protocol.errors import InternalError
+from mesos_actor.protocol.ids import Address, Node
+from mesos_actor.protocol.job_keys import LIMITED_PRINCIPAL
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.checkpoints import HOSTS_QUERY as CHECKPOINT_HOSTS_QUERY
+from mesos_actor.protocol.messages.checkpoints import QUERY as CHECKPOINTS_QUERY
+from mesos_actor.protocol.messages.registry import AppendAudit, FrameworkRecord, Leading, ProposalRefused
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.ownership import SCHEDULERS_PRINCIPAL
+from mesos_actor.protocol.senders import Sender
 
 PARTS: tuple[type, ...] = tuple(TermPart.__subclasses__())
 """The classes of the kernel's parts, all of which are imported above."""

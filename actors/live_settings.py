@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import msgspec
 
-from ..protocol.messages.reload import ApplySettings
-from .actor import Context
-from .settings import AgentSettings, MasterSettings
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.settings import AgentSettings, MasterSettings
+from mesos_actor.protocol.messages.reload import ApplySettings
 
 LIVE = {
     "master": (

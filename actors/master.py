@@ -52,31 +52,31 @@ from functools import cache
 from itertools import islice
 from typing import Any
 
-from ..protocol.errors import InternalError
-from ..protocol.ids import Address, MasterId, Node, Term, address
-from ..protocol.messages.access import OrderServed
-from ..protocol.messages.base import Message
-from ..protocol.messages.clients import Leader, WhoLeads
-from ..protocol.messages.containers import ReportCondition
-from ..protocol.messages.registry import Followers, Following, FrameworkRecord, Leading, ProposalRefused
-from ..protocol.messages.reload import ApplySettings, KeysChanged
-from ..protocol.messages.scheduler import Refused
-from ..protocol.ownership import LOCAL, id_key
-from ..protocol.senders import Sender
-from .access.auditor import AuditRelay
-from .actor import SECOND_US, Actor, Context, handles
-from .composition import Composition, marked
-from .leader_state.change_log import ChangeLog
-from .leader_state.cluster_state import ClusterState
-from .leader_state.failures import find_job
-from .leader_state.master_process import MasterProcess
-from .leader_state.offer_table import OfferTable
-from .leader_state.registry_client import REGISTRY
-from .leader_state.term_tables import Replies, TermFacts, TermTables
-from .leader_term import PARTS, LeaderTerm
-from .live_settings import apply_settings
-from .scheduling import SchedulerCore
-from .settings import MasterSettings
+from mesos_actor.actors.access.auditor import AuditRelay
+from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
+from mesos_actor.actors.composition import Composition, marked
+from mesos_actor.actors.leader_state.change_log import ChangeLog
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.failures import find_job
+from mesos_actor.actors.leader_state.master_process import MasterProcess
+from mesos_actor.actors.leader_state.offer_table import OfferTable
+from mesos_actor.actors.leader_state.registry_client import REGISTRY
+from mesos_actor.actors.leader_state.term_tables import Replies, TermFacts, TermTables
+from mesos_actor.actors.leader_term import PARTS, LeaderTerm
+from mesos_actor.actors.live_settings import apply_settings
+from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.protocol.errors import InternalError
+from mesos_actor.protocol.ids import Address, MasterId, Node, Term, address
+from mesos_actor.protocol.messages.access import OrderServed
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Leader, WhoLeads
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.registry import Followers, Following, FrameworkRecord, Leading, ProposalRefused
+from mesos_actor.protocol.messages.reload import ApplySettings, KeysChanged
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.ownership import LOCAL, id_key
+from mesos_actor.protocol.senders import Sender
 
 ASK_REGISTRY_US = SECOND_US
 """Interval at which a master polls a registry that has not replied yet."""

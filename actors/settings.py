@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import msgspec
 
-from ..protocol.container_settings import ContainerSettings
-from ..protocol.ids import Address
-from ..protocol.messages.containers import ReportCondition
-from ..protocol.messages.health import GpusCounted
-from ..protocol.messages.records import Location
-from ..protocol.resources.bundle import Attributes, Resources
+from mesos_actor.protocol.container_settings import ContainerSettings
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.health import GpusCounted
+from mesos_actor.protocol.messages.records import Location
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
 
 class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):

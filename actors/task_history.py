@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ..protocol.ids import UpdateId
-from ..protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN, VOLUME_MOVE
-from ..protocol.task_state import TaskState
+from mesos_actor.protocol.ids import UpdateId
+from mesos_actor.protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN, VOLUME_MOVE
+from mesos_actor.protocol.task_state import TaskState
 
 Change = tuple[int, str, str, str]
 """The fields of `NamedChange`. Histories hold plain tuples, as on the wire, since those are much quicker to make."""

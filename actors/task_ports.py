@@ -6,11 +6,11 @@ from itertools import chain, islice
 
 from msgspec.structs import replace
 
-from ..protocol.messages.jobs import claimed_properties
-from ..protocol.messages.values import COMMAND, TCP, Discovery, FrameworkInfo, NamedPort, Task
-from ..protocol.resources import ranges
-from ..protocol.resources.bundle import Resources
-from ..protocol.validation.network import MAX_PORT
+from mesos_actor.protocol.messages.jobs import claimed_properties
+from mesos_actor.protocol.messages.values import COMMAND, TCP, Discovery, FrameworkInfo, NamedPort, Task
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.validation.network import MAX_PORT
 
 MAX_PORTS = 100
 """Limit on the ports that are listed for a task without discovery metadata."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from ..protocol.messages.bounds import Variables
-from ..protocol.messages.values import Discovery, Task, TaskReport, VolumeMount
+from mesos_actor.protocol.messages.bounds import Variables
+from mesos_actor.protocol.messages.values import Discovery, Task, TaskReport, VolumeMount
 
 
 class TaskSummary(msgspec.Struct, frozen=True, gc=False):

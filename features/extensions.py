@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from .calls.outdated_executors import OutdatedExecutors
-from .history.ended_jobs import EndedJobs
-from .history.recorder import Recorder
-from .jobs.hosting.dormancy import DormantJobs
-from .jobs.hosting.edit_relay import EditRelay
-from .jobs.hosting.parents import Parents
-from .jobs.hosting.processes import SchedulerProcesses
-from .jobs.hosting.release import RestoreRelease
-from .jobs.hosting.requests import Jobs
-from .jobs.hosting.sampling import Sampling
-from .jobs.hosting.takeover import Takeovers
-from .pools.autoscaler import Autoscaler
-from .results.access import ResultsAccess
-from .results.workdirs import Workdirs
-from .slurm.query import JobQuery
-from .slurm.trial import TrialQuery
+from mesos_actor.features.calls.outdated_executors import OutdatedExecutors
+from mesos_actor.features.history.ended_jobs import EndedJobs
+from mesos_actor.features.history.recorder import Recorder
+from mesos_actor.features.jobs.hosting.dormancy import DormantJobs
+from mesos_actor.features.jobs.hosting.edit_relay import EditRelay
+from mesos_actor.features.jobs.hosting.parents import Parents
+from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
+from mesos_actor.features.jobs.hosting.release import RestoreRelease
+from mesos_actor.features.jobs.hosting.requests import Jobs
+from mesos_actor.features.jobs.hosting.sampling import Sampling
+from mesos_actor.features.jobs.hosting.takeover import Takeovers
+from mesos_actor.features.pools.autoscaler import Autoscaler
+from mesos_actor.features.results.access import ResultsAccess
+from mesos_actor.features.results.workdirs import Workdirs
+from mesos_actor.features.slurm.query import JobQuery
+from mesos_actor.features.slurm.trial import TrialQuery
 
 MASTER_EXTENSIONS: tuple[type, ...] = (
     SchedulerProcesses,

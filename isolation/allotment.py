@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from ..protocol.resources.bundle import MIB, MILLI
-from .cgroups.cpu_sets import numbers_of
+from mesos_actor.isolation.cgroups.cpu_sets import numbers_of
+from mesos_actor.protocol.resources.bundle import MIB, MILLI
 
 SLURM_JOB = "SLURM_JOB_ID"
 AGENT_MEM_MB = 128

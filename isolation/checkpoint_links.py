@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-from ..runtime.store import sync_directory
+from mesos_actor.runtime.store import sync_directory
 
 NOTES = "checkpoint-links"
 

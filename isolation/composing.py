@@ -12,10 +12,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from typing import Any, cast
 
-from ..protocol.errors import ConfigError
-from ..protocol.ids import Address, ContainerId, Node, Principal
-from ..protocol.messages.base import Message
-from ..protocol.messages.containers import (
+from mesos_actor.isolation.containerizer import Containerizer, ContainerizerConfig
+from mesos_actor.isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import Address, ContainerId, Node, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     ContainerUsage,
@@ -31,10 +33,8 @@ from ..protocol.messages.containers import (
     Usage,
     WriteFile,
 )
-from ..protocol.ports import Outlet
-from ..protocol.validation.container import DOCKER, LINUX
-from .containerizer import Containerizer, ContainerizerConfig
-from .pipeline.exit_reports import NOT_KNOWN, ExitReporter
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.validation.container import DOCKER, LINUX
 
 GROUP = "mesos_actor.containerizers"
 """The group of entry points."""
@@ -42,8 +42,8 @@ Make = Callable[[ContainerizerConfig], Containerizer]
 
 
 def _process(config: ContainerizerConfig) -> Containerizer:
-    from .linux import container_isolators
-    from .pipeline.pipeline import ProcessContainerizer
+    from mesos_actor.isolation.linux import container_isolators
+    from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 
     return ProcessContainerizer(
         config.work_dir,
@@ -58,7 +58,7 @@ def _process(config: ContainerizerConfig) -> Containerizer:
 
 
 def _linux(config: ContainerizerConfig) -> Containerizer:
-    from .linux import LinuxContainerizer
+    from mesos_actor.isolation.linux import LinuxContainerizer
 
     return LinuxContainerizer(config)
 
@@ -66,10 +66,10 @@ def _linux(config: ContainerizerConfig) -> Containerizer:
 def _docker(config: ContainerizerConfig) -> Containerizer:
     """Raises ConfigError if no engine responds, unless this agent has used one before. That is an outage, and the
     agent's other tasks must not be lost for it."""
-    from .docker.containerizer import DockerContainerizer
-    from .docker.engine import EngineError, open_engine
-    from .docker.relay import RELAYS_DIRECTORY
-    from .images.registry import RegistryOptions
+    from mesos_actor.isolation.docker.containerizer import DockerContainerizer
+    from mesos_actor.isolation.docker.engine import EngineError, open_engine
+    from mesos_actor.isolation.docker.relay import RELAYS_DIRECTORY
+    from mesos_actor.isolation.images.registry import RegistryOptions
 
     try:
         with closing(open_engine()) as engine:

@@ -37,14 +37,14 @@ from typing import Protocol
 
 import msgspec
 
-from ..protocol.container_settings import ContainerSettings
-from ..protocol.ids import ContainerId
-from ..protocol.messages.values import Command
-from ..protocol.ports import Batching, Port
-from ..protocol.validation.network import DEFAULT_SUBNET
-from .devices.discovery import Gpu, discover
-from .launcher.program import Shortcut
-from .pipeline.fetch import DEFAULT_SOURCES, Sources
+from mesos_actor.isolation.devices.discovery import Gpu, discover
+from mesos_actor.isolation.launcher.program import Shortcut
+from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
+from mesos_actor.protocol.container_settings import ContainerSettings
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.ports import Batching, Port
+from mesos_actor.protocol.validation.network import DEFAULT_SUBNET
 
 FindShortcut = Callable[[Command, Mapping[str, str]], Shortcut | None]
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import msgspec
 
-from ..protocol.curves import Curve, add_sample
-from ..protocol.messages.values import UseSample
-from .inside import closed_after
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.protocol.curves import Curve, add_sample
+from mesos_actor.protocol.messages.values import UseSample
 
 MAX_FILE_BYTES = 64 << 10
 _DECODER = msgspec.json.Decoder(Curve)

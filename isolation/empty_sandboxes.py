@@ -14,10 +14,10 @@ from collections.abc import Callable, Generator, Iterable
 from itertools import islice, takewhile
 from typing import NamedTuple
 
-from .inside import closed_after
-from .output.files import STREAMS
-from .pipeline.paths import TEMPORARY
-from .retention.tombstones import TombstoneFiles
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.output.files import STREAMS
+from mesos_actor.isolation.pipeline.paths import TEMPORARY
+from mesos_actor.isolation.retention.tombstones import TombstoneFiles
 
 MAX_TEMPORARY_FOLDERS = 64
 """An empty /tmp may have so many empty directories: the mount points of a work directory or program in the host's."""

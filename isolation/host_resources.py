@@ -18,10 +18,10 @@ from pathlib import Path
 
 import msgspec
 
-from ..protocol.environment import VISIBLE_GPUS
-from ..protocol.errors import ConfigError
-from ..protocol.resources.bundle import MIB, MILLI, Resource, Resources
-from .allotment import AGENT_MEM_MB, Allotment, find_allotment
+from mesos_actor.isolation.allotment import AGENT_MEM_MB, Allotment, find_allotment
+from mesos_actor.protocol.environment import VISIBLE_GPUS
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.resources.bundle import MIB, MILLI, Resource, Resources
 
 DEFAULT_MEM_MB = 1_024
 DEFAULT_DISK_MB = 10_240

@@ -11,25 +11,25 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from ..protocol.messages.values import UNLIMITED
-from .cgroups.cpu_sets import ProcessorsIsolator
-from .cgroups.isolator import CgroupIsolator, TeamWeightsIsolator
-from .cgroups.tree import TREE, make_tree
-from .confinement.isolator import RootIsolator
-from .containerizer import ContainerizerConfig
-from .devices.discovery import allowed_nodes
-from .devices.isolator import DevicesIsolator
-from .devices.selection import ASSIGNMENTS_DIRECTORY
-from .disk.isolator import DiskIsolator
-from .images.registry import RegistryOptions
-from .launcher.client import IDLE_S
-from .network.commands import NetworkHost
-from .network.isolator import ConnectionSweeper, NetworkIsolator
-from .network.port_filter import PortsIsolator
-from .pipeline.exit_reports import EXIT_REPEAT_US
-from .pipeline.isolator import BaseIsolator, PeriodicIsolator
-from .pipeline.paths import sandboxes_of
-from .pipeline.pipeline import ProcessContainerizer
+from mesos_actor.isolation.cgroups.cpu_sets import ProcessorsIsolator
+from mesos_actor.isolation.cgroups.isolator import CgroupIsolator, TeamWeightsIsolator
+from mesos_actor.isolation.cgroups.tree import TREE, make_tree
+from mesos_actor.isolation.confinement.isolator import RootIsolator
+from mesos_actor.isolation.containerizer import ContainerizerConfig
+from mesos_actor.isolation.devices.discovery import allowed_nodes
+from mesos_actor.isolation.devices.isolator import DevicesIsolator
+from mesos_actor.isolation.devices.selection import ASSIGNMENTS_DIRECTORY
+from mesos_actor.isolation.disk.isolator import DiskIsolator
+from mesos_actor.isolation.images.registry import RegistryOptions
+from mesos_actor.isolation.launcher.client import IDLE_S
+from mesos_actor.isolation.network.commands import NetworkHost
+from mesos_actor.isolation.network.isolator import ConnectionSweeper, NetworkIsolator
+from mesos_actor.isolation.network.port_filter import PortsIsolator
+from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US
+from mesos_actor.isolation.pipeline.isolator import BaseIsolator, PeriodicIsolator
+from mesos_actor.isolation.pipeline.paths import sandboxes_of
+from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
+from mesos_actor.protocol.messages.values import UNLIMITED
 
 _DIGEST_CHARACTERS = 8
 

@@ -23,7 +23,7 @@ _OPAQUE_BYTES = 512
 
 _syscalls: Any = None
 if sys.platform == "linux" and not (hasattr(os, "pidfd_open") and hasattr(os, "memfd_create")):
-    from .confinement import syscalls as _syscalls  # now, because a confined child cannot import
+    from mesos_actor.isolation.confinement import syscalls as _syscalls  # now, because a confined child cannot import
 
 
 def pidfd_open(pid: int) -> int:

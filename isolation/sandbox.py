@@ -18,13 +18,26 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ..protocol.direct_output import MAX_NOTE_BYTES, parse_note
-from ..protocol.errors import InvalidInput
-from ..protocol.flow import PIECE_BYTES
-from ..protocol.ids import Address, ContainerId, OperationId, Principal
-from ..protocol.messages.base import Message
-from ..protocol.messages.bounds import MAX_FEW
-from ..protocol.messages.containers import (
+from mesos_actor.isolation.checkpoint_links import find_link
+from mesos_actor.isolation.curve_files import CurveFiles
+from mesos_actor.isolation.directory_pages import DirectoryPages
+from mesos_actor.isolation.empty_sandboxes import find_tombstone
+from mesos_actor.isolation.host_paths.owner_names import owner_names
+from mesos_actor.isolation.inside import INNER_LINKS, closed_after, open_inside
+from mesos_actor.isolation.launcher.output_note import NOTE_NAMES, WARNINGS_NAME
+from mesos_actor.isolation.launcher.process_tree import boot_id
+from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
+from mesos_actor.isolation.output.sizes import printed_bytes
+from mesos_actor.isolation.pipeline.paths import sandbox_of
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.isolation.retention.collector import Collector, ShrinkCache
+from mesos_actor.protocol.direct_output import MAX_NOTE_BYTES, parse_note
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.flow import PIECE_BYTES
+from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.containers import (
     CURVE,
     MAX_LISTINGS,
     AddSamples,
@@ -38,24 +51,11 @@ from ..protocol.messages.containers import (
     ReadFile,
     RemovalsFound,
 )
-from ..protocol.messages.values import DirectoryEntry
-from ..protocol.ports import Outlet
-from ..protocol.senders import Sender, may_send
-from ..protocol.shared_reads import read_whole_files, with_others
-from ..runtime.removal_text import removal_error
-from .checkpoint_links import find_link
-from .curve_files import CurveFiles
-from .directory_pages import DirectoryPages
-from .empty_sandboxes import find_tombstone
-from .host_paths.owner_names import owner_names
-from .inside import INNER_LINKS, closed_after, open_inside
-from .launcher.output_note import NOTE_NAMES, WARNINGS_NAME
-from .launcher.process_tree import boot_id
-from .output.files import STREAMS, OutputFiles, Span, open_sandbox
-from .output.sizes import printed_bytes
-from .pipeline.paths import sandbox_of
-from .pipeline.threads import Threads
-from .retention.collector import Collector, ShrinkCache
+from mesos_actor.protocol.messages.values import DirectoryEntry
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.protocol.shared_reads import read_whole_files, with_others
+from mesos_actor.runtime.removal_text import removal_error
 
 _PAGES = DirectoryPages()
 

@@ -6,15 +6,15 @@ import functools
 from collections.abc import Mapping
 from pathlib import Path
 
-from ..protocol.errors import InvalidInput
-from ..protocol.ids import Address, Principal
-from ..protocol.messages.base import Message
-from ..protocol.messages.http import InspectPath, PathContents
-from ..protocol.ports import Outlet
-from ..protocol.senders import Sender, may_send
-from .pipeline.paths import sandbox_of
-from .pipeline.threads import Threads
-from .sandbox import ReadError, list_directory, read_piece
+from mesos_actor.isolation.pipeline.paths import sandbox_of
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.isolation.sandbox import ReadError, list_directory, read_piece
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import InspectPath, PathContents
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender, may_send
 
 MAX_ENTRIES = 10_000
 """Limit on the entries listed of one directory."""

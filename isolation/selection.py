@@ -14,12 +14,12 @@ from typing import Literal
 
 import msgspec
 
-from ..protocol.errors import ConfigError
-from ..protocol.resources import ranges
-from ..protocol.resources.bundle import Resources
-from .cgroups.host import Missing, find
-from .disk.quota import allocates_ahead, why_no_quotas
-from .network.rules import SOURCE_PORTS
+from mesos_actor.isolation.cgroups.host import Missing, find
+from mesos_actor.isolation.disk.quota import allocates_ahead, why_no_quotas
+from mesos_actor.isolation.network.rules import SOURCE_PORTS
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resources
 
 
 def unenforced(

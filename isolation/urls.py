@@ -27,7 +27,7 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import LocationValueError, NewConnectionError, ProxyError, SSLError
 from urllib3.util import parse_url
 
-from .outlet import Connect
+from mesos_actor.isolation.outlet import Connect
 
 MAX_HEAD_BYTES = 32 << 10
 """Limit on a response's status lines and headers. http.client allows 6 MiB, which take it minutes to parse."""

@@ -15,7 +15,7 @@ import signal
 import socket
 from collections.abc import Sequence
 
-from .portable_calls import pidfd_open
+from mesos_actor.isolation.portable_calls import pidfd_open
 
 _PR_SET_MM = 35
 _PR_SET_MM_MAP = 14

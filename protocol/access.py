@@ -19,14 +19,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from .fair_bounds import is_full_for
-from .ids import Principal, Role
-from .job_keys import acting_in, is_within, owner_of, split_limited
-from .messages.access import AccessRule, AccessTable
-from .messages.values import Command, FrameworkInfo, Task
-from .ownership import TRUSTED, may_act_for
-from .validation.network import BRIDGE, SEGMENTS
-from .validation.team_limits import team_limits_error
+from mesos_actor.protocol.fair_bounds import is_full_for
+from mesos_actor.protocol.ids import Principal, Role
+from mesos_actor.protocol.job_keys import acting_in, is_within, owner_of, split_limited
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable
+from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Task
+from mesos_actor.protocol.ownership import TRUSTED, may_act_for
+from mesos_actor.protocol.validation.network import BRIDGE, SEGMENTS
+from mesos_actor.protocol.validation.team_limits import team_limits_error
 
 RIGHTS = {
     "view": "see the jobs, tasks, labels and usage of all roles",

@@ -17,15 +17,15 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from . import environment
-from .ids import AgentId, ContainerId, TaskId, UpdateId, run_id
-from .messages.scheduler import AcknowledgeArray, ArrayFinished
-from .messages.values import ArrayName, InstanceEnd, Launch, OutputFile, Status, Task
-from .resources.ranges import Ranges, canonical
-from .task_state import Reason, Source, TaskState
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.ids import AgentId, ContainerId, TaskId, UpdateId, run_id
+from mesos_actor.protocol.messages.scheduler import AcknowledgeArray, ArrayFinished
+from mesos_actor.protocol.messages.values import ArrayName, InstanceEnd, Launch, OutputFile, Status, Task
+from mesos_actor.protocol.resources.ranges import Ranges, canonical
+from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
 if TYPE_CHECKING:
-    from .messages.agents import RunTasks
+    from mesos_actor.protocol.messages.agents import RunTasks
 
 SUCCESS = "Command exited with status 0"
 _PLACEHOLDER = r"%%|%([0-9]{0,2})a"

@@ -8,10 +8,10 @@ from operator import attrgetter
 
 import msgspec
 
-from .messages.access import AccessTable, ApplyTeams, AuditLine, OrderServed, SecretValue
-from .messages.base import Message
-from .messages.quotas import Quota
-from .validation.quotas import amounts_text
+from mesos_actor.protocol.messages.access import AccessTable, ApplyTeams, AuditLine, OrderServed, SecretValue
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.validation.quotas import amounts_text
 
 MAX_LINES = 20_000
 """Lines of all principals. Above this, the principal with the most lines loses its oldest."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from .messages.values import UseSample
+from mesos_actor.protocol.messages.values import UseSample
 
 MAX_POINTS = 120
 MAX_QUIET_PERCENT = 1

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from .messages.values import DirectOutput
+from mesos_actor.protocol.messages.values import DirectOutput
 
 MAX_NOTE_BYTES = 8 << 10
 _NOTE = re.compile(rb"(\d{1,20}) (\d{1,20}) (\d{1,18}) (\d{1,18}) (/[^\0]{,4000})")

@@ -6,7 +6,7 @@ import math
 import re
 from decimal import Decimal
 
-from .resources.text import invalid
+from mesos_actor.protocol.resources.text import invalid
 
 MAX_DURATION_MS = 100 * 365 * 24 * 3600 * 1000
 """Longer durations are treated as mistakes: they could overflow a clock."""

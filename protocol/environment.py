@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .messages.values import Command, TaskLimits
+    from mesos_actor.protocol.messages.values import Command, TaskLimits
 
 AGENT_ADDRESS = "MESOS_ACTOR_AGENT"
 """The mailbox of the agent that launched this process: `tcp://host:port/agent`. Executors only."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Iterable, Sequence
 
-from .ownership import TRUSTED
+from mesos_actor.protocol.ownership import TRUSTED
 
 
 def is_full_for(principal: str, count: int, limit: int, owners: Iterable[str]) -> bool:

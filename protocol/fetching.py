@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from .messages.containers import FetchState
+from mesos_actor.protocol.messages.containers import FetchState
 
 READ_TIMEOUT_S = 60.0
 """A connection that is silent for this long is given up, which is a temporary error."""

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from .errors import InvalidInput
+from mesos_actor.protocol.errors import InvalidInput
 
 
 class JobInstruction(

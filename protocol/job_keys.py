@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from .ids import Principal
-from .messages.base import Message
-from .ownership import JOB_PRINCIPAL, TRUSTED
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.ownership import JOB_PRINCIPAL, TRUSTED
 
 LIMITED_PRINCIPAL = "/job/"
 """No key file can have such a name."""

@@ -8,9 +8,15 @@ from __future__ import annotations
 import hashlib
 import re
 
-from .ids import Principal
-from .messages.registry import InvitationRecord, KeyRecord
-from .ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, RETIRED_PRINCIPAL, TRUSTED, is_joined_agent
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.registry import InvitationRecord, KeyRecord
+from mesos_actor.protocol.ownership import (
+    AGENT_PRINCIPAL,
+    INVITED_PRINCIPAL,
+    RETIRED_PRINCIPAL,
+    TRUSTED,
+    is_joined_agent,
+)
 
 MAX_USES = 100_000
 MAX_VALID_MS = 366 * 86_400_000

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import overload
 
-from .ids import Address, Node, address
+from mesos_actor.protocol.ids import Address, Node, address
 
 MAX_ADDRESSES = 64
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import asdict, replace
 
-from .messages.records import Location
+from mesos_actor.protocol.messages.records import Location
 
 
 def copied(before: Location, now: Location) -> str:

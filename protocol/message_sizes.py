@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
-from .errors import LocalError
-from .messages.base import Message
-from .messages.values import Task
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.values import Task
 
 MAX_ACCEPT_BYTES = 8 << 20
 """Size limit of an `Accept`: half the transport's limit (MAX_MESSAGE_BYTES in transport/codec.py), because the master

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from _blake2 import blake2b  # hashlib's, without loading OpenSSL
 
-from .ids import Principal
+from mesos_actor.protocol.ids import Principal
 
 LOCAL = Principal("local")
 """The actors of one process."""

@@ -23,8 +23,8 @@ import random
 from collections.abc import Callable
 from typing import Any, Protocol, runtime_checkable
 
-from .ids import Address, Node, Principal
-from .messages.base import Message
+from mesos_actor.protocol.ids import Address, Node, Principal
+from mesos_actor.protocol.messages.base import Message
 
 
 class TimerHandle(Protocol):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from .labels import NICE_LABEL, NUMBERS, PREEMPTIBLE_LABEL, PRIORITY_LABEL, number_in
+from mesos_actor.protocol.labels import NICE_LABEL, NUMBERS, PREEMPTIBLE_LABEL, PRIORITY_LABEL, number_in
 
 REVOCABLE_LABEL = "mesos-actor/revocable"
 """A framework with this label, or with Mesos' capability REVOCABLE_RESOURCES, is offered revocable resources."""

@@ -18,8 +18,8 @@ import enum
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from .ids import ContainerId
-from .messages.containers import MakeRoom
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import MakeRoom
 
 MIN_FREED_SHARE = 10
 """A part of the missing room is noticeable if it is at least one in this many."""

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import NamedTuple
 
-from .ids import Principal
-from .messages.base import Message
-from .ownership import LOCAL, TRUSTED
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.ownership import LOCAL, TRUSTED
 
 
 class Sender(Enum):

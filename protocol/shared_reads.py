@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from .flow import MIN_PIECE_BYTES, PIECE_BYTES
-from .messages.containers import FileData, ReadFile
+from mesos_actor.protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES
+from mesos_actor.protocol.messages.containers import FileData, ReadFile
 
 
 def with_others(request: ReadFile, answer: FileData, read: Callable[[ReadFile], FileData | None]) -> FileData:

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Container, Mapping
 from typing import TypeVar
 
-from .messages.raft import Timings
+from mesos_actor.protocol.messages.raft import Timings
 
 K = TypeVar("K")
 SLOW_FACTOR = 4

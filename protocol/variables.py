@@ -8,8 +8,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from .errors import InvalidInput
-from .messages.values import Command, Task
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.values import Command, Task
 
 VARIABLE = re.compile(r'\{\{ *("\{\{"|"\$"|copy|(?:port|host|service)\.[^{}]{0,300}?) *+\}\}')
 """Other text in braces is not ours: `{}`, `awk '{print}'`, `{{.Name}}`."""

@@ -12,9 +12,9 @@ from bisect import bisect_left, insort
 import msgspec
 from msgspec import Struct
 
-from ..protocol.ids import FrameworkId, Principal
-from ..protocol.messages.jobs import is_batch
-from ..protocol.messages.registry import FrameworkRecord
+from mesos_actor.protocol.ids import FrameworkId, Principal
+from mesos_actor.protocol.messages.jobs import is_batch
+from mesos_actor.protocol.messages.registry import FrameworkRecord
 
 ENCODER = msgspec.msgpack.Encoder()
 CHUNK_OVERHEAD_BYTES = 16

@@ -11,11 +11,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ..protocol.errors import DiskFull
-from ..protocol.ids import Address, Node, Principal
-from ..protocol.messages.base import Message
-from . import slow_disks
-from .node import RegistryPort
+from mesos_actor.protocol.errors import DiskFull
+from mesos_actor.protocol.ids import Address, Node, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.raft import slow_disks
+from mesos_actor.raft.node import RegistryPort
 
 SLOW_SYNC_US = 2_000
 """After a sync that took this long, the next one runs in the background. A quicker one is not worth two more wakes."""

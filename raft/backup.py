@@ -22,12 +22,12 @@ from typing import Annotated, NoReturn
 
 import msgspec
 
-from ..protocol import releases
-from ..protocol.errors import InvalidInput
-from ..protocol.ids import ClusterId, Term, agent_id, framework_id, role_error
-from ..protocol.messages.events import EVENT_KINDS
-from ..protocol.messages.raft import MAX_BACKUP_BYTES
-from ..protocol.messages.registry import (
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import ClusterId, Term, agent_id, framework_id, role_error
+from mesos_actor.protocol.messages.events import EVENT_KINDS
+from mesos_actor.protocol.messages.raft import MAX_BACKUP_BYTES
+from mesos_actor.protocol.messages.registry import (
     AccessRecord,
     AgentRecord,
     AnyClusterRecord,
@@ -43,10 +43,10 @@ from ..protocol.messages.registry import (
     WeightRecord,
     key_of,
 )
-from ..protocol.validation.access import MAX_WEIGHT_MILLI, changed_table
-from ..protocol.validation.hosts import check_maintenance, pool_error
-from ..protocol.validation.quotas import update_error
-from ..protocol.validation.time_limits import time_limits_error
+from mesos_actor.protocol.validation.access import MAX_WEIGHT_MILLI, changed_table
+from mesos_actor.protocol.validation.hosts import check_maintenance, pool_error
+from mesos_actor.protocol.validation.quotas import update_error
+from mesos_actor.protocol.validation.time_limits import time_limits_error
 
 FORMAT = "mesos-actor registry"
 VERSION = 1

@@ -18,11 +18,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NoReturn, Protocol
 
-from ..protocol.errors import DiskFull, StorageError
-from ..runtime.file_names import LOCK_NAME, MARK_NAME, TEMPORARY, checked_name, error_text, is_name
-from ..runtime.storage.reserve import FULL, REFUSED
-from ..runtime.store import lock_directory, sync_directory
-from ..transport.descriptors import reserved
+from mesos_actor.protocol.errors import DiskFull, StorageError
+from mesos_actor.runtime.file_names import LOCK_NAME, MARK_NAME, TEMPORARY, checked_name, error_text, is_name
+from mesos_actor.runtime.storage.reserve import FULL, REFUSED
+from mesos_actor.runtime.store import lock_directory, sync_directory
+from mesos_actor.transport.descriptors import reserved
 
 SECTOR_BYTES = 512
 """The unit that a disk writes atomically."""

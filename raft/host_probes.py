@@ -9,7 +9,7 @@ import math
 from collections.abc import Callable
 from functools import partial
 
-from ..protocol.ports import Outlet
+from mesos_actor.protocol.ports import Outlet
 
 PROBE_US = 100_000
 """How long a host has to accept the connection. Each election after a timeout is later by this."""

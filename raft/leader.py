@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from ..protocol.ids import OperationId, Term
-from ..protocol.messages.raft import Appended, AppendEntries, ChunkTaken, TakeOver
-from ..protocol.messages.registry import ReplaceMember
-from .member_changes import LedReplica, MemberChanges
-from .progress import EncodedSnapshot, FollowerProgress
-from .state_machine import Proposal, encode_proposal
+from mesos_actor.protocol.ids import OperationId, Term
+from mesos_actor.protocol.messages.raft import Appended, AppendEntries, ChunkTaken, TakeOver
+from mesos_actor.protocol.messages.registry import ReplaceMember
+from mesos_actor.raft.member_changes import LedReplica, MemberChanges
+from mesos_actor.raft.progress import EncodedSnapshot, FollowerProgress
+from mesos_actor.raft.state_machine import Proposal, encode_proposal
 
 TRANSFER_S = 2.0
 """The timeout of a leadership transfer."""

@@ -21,12 +21,10 @@ from typing import overload
 import msgspec
 from msgspec import Struct
 
-from ..protocol.errors import InternalError, LocalError, StorageError
-from ..protocol.messages.records import Location
-from ..runtime.storage.checksummed import Newer, Unusable, seal, unseal
-from ..runtime.storage.high_water import decode_mark, encode_mark
-from .files import Files
-from .segment import (
+from mesos_actor.protocol.errors import InternalError, LocalError, StorageError
+from mesos_actor.protocol.messages.records import Location
+from mesos_actor.raft.files import Files
+from mesos_actor.raft.segment import (
     MAX_COMMAND_BYTES,
     MAX_VOTE_BYTES,
     REPAIR,
@@ -44,6 +42,8 @@ from .segment import (
     segment_name,
     segment_sequences,
 )
+from mesos_actor.runtime.storage.checksummed import Newer, Unusable, seal, unseal
+from mesos_actor.runtime.storage.high_water import decode_mark, encode_mark
 
 __all__ = [
     "ALONE",

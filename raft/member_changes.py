@@ -11,17 +11,17 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from ..protocol import releases
-from ..protocol.errors import InvalidInput
-from ..protocol.ids import OperationId, Term
-from ..protocol.messages.base import Message
-from ..protocol.messages.raft import CHANGING, MAX_REPLICAS, UNCHANGED, WAITING, Origin
-from ..protocol.messages.registry import BASE_VERSION, ChangeMembers
-from .log import ALONE, Journal
-from .membership import Membership
-from .progress import EncodedSnapshot, FollowerProgress
-from .pysyncobj_core import RaftEngine
-from .state_machine import Proposal, RegistryStateMachine, encode_proposal
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import OperationId, Term
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.raft import CHANGING, MAX_REPLICAS, UNCHANGED, WAITING, Origin
+from mesos_actor.protocol.messages.registry import BASE_VERSION, ChangeMembers
+from mesos_actor.raft.log import ALONE, Journal
+from mesos_actor.raft.membership import Membership
+from mesos_actor.raft.progress import EncodedSnapshot, FollowerProgress
+from mesos_actor.raft.pysyncobj_core import RaftEngine
+from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, encode_proposal
 
 PATIENCE_S = 3.0
 """How long a change waits for a master to answer, and for the operator to ask again."""

@@ -28,13 +28,13 @@ from collections.abc import Callable
 
 import msgspec
 
-from ..protocol import releases
-from ..protocol.errors import StorageError
-from ..protocol.ids import ClusterId, Term
-from ..protocol.messages.raft import Hello, Origin
-from ..protocol.messages.registry import BASE_VERSION
-from .log import ALONE, Identity
-from .state_machine import FORMAT_VERSION, NamedDisks, RegistryStateMachine, disks_named_in
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.errors import StorageError
+from mesos_actor.protocol.ids import ClusterId, Term
+from mesos_actor.protocol.messages.raft import Hello, Origin
+from mesos_actor.protocol.messages.registry import BASE_VERSION
+from mesos_actor.raft.log import ALONE, Identity
+from mesos_actor.raft.state_machine import FORMAT_VERSION, NamedDisks, RegistryStateMachine, disks_named_in
 
 _CHANGING = (b"FoundCluster", b"ReplaceMember", b"ChangeMembers")
 MAX_CONTACTS = 64

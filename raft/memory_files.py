@@ -11,9 +11,9 @@ from collections.abc import Callable, Collection, Mapping
 
 from msgspec import Struct, field
 
-from ..protocol.errors import DiskFull, StorageError
-from ..runtime.file_names import checked_name, error_text
-from .files import SECTOR_BYTES
+from mesos_actor.protocol.errors import DiskFull, StorageError
+from mesos_actor.raft.files import SECTOR_BYTES
+from mesos_actor.runtime.file_names import checked_name, error_text
 
 
 class _File(Struct, eq=False):

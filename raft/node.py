@@ -17,13 +17,13 @@ from typing import Any, Literal
 
 import msgspec
 
-from ..protocol import releases
-from ..protocol.errors import DiskFull, MasterRemoved, StorageError
-from ..protocol.ids import Address, ClusterId, Node, OperationId, Principal, Term, local, node_of
-from ..protocol.messages.base import Message
-from ..protocol.messages.clients import WhoLeads
-from ..protocol.messages.containers import DiskSpace, ReportCondition
-from ..protocol.messages.raft import (
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.errors import DiskFull, MasterRemoved, StorageError
+from mesos_actor.protocol.ids import Address, ClusterId, Node, OperationId, Principal, Term, local, node_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import WhoLeads
+from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
+from mesos_actor.protocol.messages.raft import (
     Appended,
     AppendEntries,
     ChangeMasters,
@@ -39,8 +39,8 @@ from ..protocol.messages.raft import (
     TransferLeadership,
     Vote,
 )
-from ..protocol.messages.records import Location
-from ..protocol.messages.registry import (
+from mesos_actor.protocol.messages.records import Location
+from mesos_actor.protocol.messages.registry import (
     Command,
     Committed,
     Following,
@@ -50,27 +50,27 @@ from ..protocol.messages.registry import (
     Propose,
     RaiseRelease,
 )
-from ..protocol.messages.scheduler import OperationResult, Refused
-from ..protocol.ownership import LOCAL
-from ..protocol.ports import Outlet, TimerHandle
-from ..protocol.senders import Sender, may_send
-from . import operator_requests
-from .files import Files
-from .host_probes import Connect, HostProbes
-from .log import ALONE, read_identity, write_identity
-from .member_changes import CopyCheck
-from .membership import removal_text
-from .node_settings import NodeSettings
-from .open_directory import Start, names_at_start, open_directory
-from .operator_requests import NOBODY
-from .progress import MasterConditions
-from .registry_records import Applied
-from .replica import Replica
-from .room import RETRY_US, DiskStatus
-from .rules.command_rules import entry_error
-from .slow_disks import SlowDisks
-from .snapshot import SnapshotStore
-from .state_machine import Proposal, RegistryStateMachine, Result, encode_proposal, proposal_of
+from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ports import Outlet, TimerHandle
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.raft import operator_requests
+from mesos_actor.raft.files import Files
+from mesos_actor.raft.host_probes import Connect, HostProbes
+from mesos_actor.raft.log import ALONE, read_identity, write_identity
+from mesos_actor.raft.member_changes import CopyCheck
+from mesos_actor.raft.membership import removal_text
+from mesos_actor.raft.node_settings import NodeSettings
+from mesos_actor.raft.open_directory import Start, names_at_start, open_directory
+from mesos_actor.raft.operator_requests import NOBODY
+from mesos_actor.raft.progress import MasterConditions
+from mesos_actor.raft.registry_records import Applied
+from mesos_actor.raft.replica import Replica
+from mesos_actor.raft.room import RETRY_US, DiskStatus
+from mesos_actor.raft.rules.command_rules import entry_error
+from mesos_actor.raft.slow_disks import SlowDisks
+from mesos_actor.raft.snapshot import SnapshotStore
+from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, Result, encode_proposal, proposal_of
 
 
 class SnapshotWriter:

@@ -6,8 +6,8 @@ from typing import Protocol
 
 import msgspec
 
-from .log import SEGMENT_BYTES
-from .pysyncobj_core import Timing
+from mesos_actor.raft.log import SEGMENT_BYTES
+from mesos_actor.raft.pysyncobj_core import Timing
 
 
 class MasterChoices(Protocol):

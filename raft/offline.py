@@ -8,10 +8,10 @@ from pathlib import Path
 
 import msgspec
 
-from ..protocol.errors import ConfigError, InvalidInput, StorageError
-from ..protocol.ids import Term
-from ..protocol.keys import PAGE_KINDS
-from ..protocol.messages.registry import (
+from mesos_actor.protocol.errors import ConfigError, InvalidInput, StorageError
+from mesos_actor.protocol.ids import Term
+from mesos_actor.protocol.keys import PAGE_KINDS
+from mesos_actor.protocol.messages.registry import (
     AnyClusterRecord,
     ClusterRecord,
     ClusterRecords,
@@ -19,12 +19,12 @@ from ..protocol.messages.registry import (
     HttpSecretRecord,
     MemberRecord,
 )
-from .backup import Backup, digest
-from .files import DirectoryFiles, Files
-from .log import Identity, Journal, read_identity, write_identity
-from .open_directory import names_of
-from .snapshot import Snapshot, SnapshotStore
-from .state_machine import Image, RegistryStateMachine, encode_image
+from mesos_actor.raft.backup import Backup, digest
+from mesos_actor.raft.files import DirectoryFiles, Files
+from mesos_actor.raft.log import Identity, Journal, read_identity, write_identity
+from mesos_actor.raft.open_directory import names_of
+from mesos_actor.raft.snapshot import Snapshot, SnapshotStore
+from mesos_actor.raft.state_machine import Image, RegistryStateMachine, encode_image
 
 ID_GAP = 100_000
 """Ids skipped on import, so that those of agents and frameworks admitted after the backup are not reused."""

@@ -7,14 +7,14 @@ from typing import Literal
 
 import msgspec
 
-from ..protocol.errors import ConfigError, StorageError
-from ..protocol.location import copied, known
-from ..protocol.messages.records import Location
-from .files import Files
-from .log import ALONE, Identity, Journal, read_identity, write_identity
-from .membership import removal_text
-from .segment import HEADER_BYTES, segment_sequences
-from .snapshot import SnapshotStore
+from mesos_actor.protocol.errors import ConfigError, StorageError
+from mesos_actor.protocol.location import copied, known
+from mesos_actor.protocol.messages.records import Location
+from mesos_actor.raft.files import Files
+from mesos_actor.raft.log import ALONE, Identity, Journal, read_identity, write_identity
+from mesos_actor.raft.membership import removal_text
+from mesos_actor.raft.segment import HEADER_BYTES, segment_sequences
+from mesos_actor.raft.snapshot import SnapshotStore
 
 Start = Literal["open", "initialize", "replace", "join", "trial", "moved"]
 """The start mode. `initialize`: the first start of a new cluster's master. `replace`: an empty disk replaces a lost

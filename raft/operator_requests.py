@@ -6,11 +6,10 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from mesos_actor._version import __version__
-
-from ..protocol.audit import served
-from ..protocol.errors import InvalidInput
-from ..protocol.ids import Address, OperationId, Principal, address, node_of
-from ..protocol.messages.raft import (
+from mesos_actor.protocol.audit import served
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, OperationId, Principal, address, node_of
+from mesos_actor.protocol.messages.raft import (
     ChangeMasters,
     DescribeMember,
     MemberDescription,
@@ -19,12 +18,12 @@ from ..protocol.messages.raft import (
     RegistryPiece,
     TransferLeadership,
 )
-from ..protocol.messages.registry import AnyClusterRecord
-from ..protocol.messages.scheduler import OperationResult, Refused
-from ..protocol.ports import Outlet
-from .backup import encode_in_steps
-from .replica import Replica
-from .room import DiskStatus
+from mesos_actor.protocol.messages.registry import AnyClusterRecord
+from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.raft.backup import encode_in_steps
+from mesos_actor.raft.replica import Replica
+from mesos_actor.raft.room import DiskStatus
 
 NOBODY = Address("")
 PIECE_BYTES = 1 << 20

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct, field
 
-from ..protocol.ids import Node, Term
-from ..protocol.messages.containers import ReportCondition
-from ..protocol.messages.raft import (
+from mesos_actor.protocol.ids import Node, Term
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.raft import (
     DISK_CONDITION,
     SILENT_CONDITION,
     AppendEntries,
@@ -17,8 +17,8 @@ from ..protocol.messages.raft import (
     Origin,
     Timings,
 )
-from ..protocol.messages.registry import Followers
-from .log import Journal
+from mesos_actor.protocol.messages.registry import Followers
+from mesos_actor.raft.log import Journal
 
 WINDOW = 14
 """After this many replies, which take five seconds when idle, a slower one is accepted too, because clocks drift."""

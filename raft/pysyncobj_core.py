@@ -27,9 +27,9 @@ from pysyncobj.config import SyncObjConf
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
-from ..protocol.errors import ConfigError
-from ..runtime.socket_repair import restore_inet_ntop
-from .log import Journal
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.raft.log import Journal
+from mesos_actor.runtime.socket_repair import restore_inet_ntop
 
 restore_inet_ntop()
 

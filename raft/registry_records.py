@@ -11,14 +11,14 @@ from typing import Any
 
 import msgspec
 
-from ..protocol.access import Access
-from ..protocol.ids import AgentId, FrameworkId, OperationId, Principal, Role, id_number
-from ..protocol.job_keys import key_principal
-from ..protocol.keys import principal_of
-from ..protocol.messages.access import Teams
-from ..protocol.messages.base import Record
-from ..protocol.messages.hosts import Cordon
-from ..protocol.messages.registry import (
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, Principal, Role, id_number
+from mesos_actor.protocol.job_keys import key_principal
+from mesos_actor.protocol.keys import principal_of
+from mesos_actor.protocol.messages.access import Teams
+from mesos_actor.protocol.messages.base import Record
+from mesos_actor.protocol.messages.hosts import Cordon
+from mesos_actor.protocol.messages.registry import (
     RECORD_KINDS,
     AccessRecord,
     AgentRecord,
@@ -39,11 +39,11 @@ from ..protocol.messages.registry import (
     key_of,
     name_in_key,
 )
-from ..protocol.messages.values import FrameworkInfo
-from ..protocol.ownership import BANNED, LOCAL
-from ..protocol.passed_variables import is_passed
-from ..protocol.validation.access import make_teams
-from .accounts import Accounts, RegistryUsage, size_of
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.ownership import BANNED, LOCAL
+from mesos_actor.protocol.passed_variables import is_passed
+from mesos_actor.protocol.validation.access import make_teams
+from mesos_actor.raft.accounts import Accounts, RegistryUsage, size_of
 
 VERSION = 9
 """The version of the rules for applying commands; all masters apply a command with the same version."""

@@ -12,16 +12,16 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ..protocol import audit, passed_variables
-from ..protocol.access import first_role
-from ..protocol.errors import InvalidInput
-from ..protocol.ids import AgentId, OperationId, Principal, agent_id, framework_id, id_number
-from ..protocol.keys import key_id
-from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
-from ..protocol.messages.events import EVENT_KINDS, newest_events
-from ..protocol.messages.hosts import Maintenance
-from ..protocol.messages.jobs import StoredJob, is_batch
-from ..protocol.messages.registry import (
+from mesos_actor.protocol import audit, passed_variables
+from mesos_actor.protocol.access import first_role
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, OperationId, Principal, agent_id, framework_id, id_number
+from mesos_actor.protocol.keys import key_id
+from mesos_actor.protocol.messages.bounds import MAX_OUTCOME_BYTES
+from mesos_actor.protocol.messages.events import EVENT_KINDS, newest_events
+from mesos_actor.protocol.messages.hosts import Maintenance
+from mesos_actor.protocol.messages.jobs import StoredJob, is_batch
+from mesos_actor.protocol.messages.registry import (
     AccessRecord,
     AddHttpSecrets,
     AddInvitation,
@@ -84,16 +84,16 @@ from ..protocol.messages.registry import (
     key_of,
     name_in_key,
 )
-from ..protocol.ownership import LOCAL, TRUSTED
-from ..protocol.resources.bundle import MILLI, shared
-from ..protocol.resources.ranges import canonical
-from ..protocol.validation.access import changed_table, digest_of, quota_changes, teams_error, weight_error
-from ..protocol.validation.hosts import MAX_POOLS, NOT_CORDONED, changed_maintenance, cordon_error, pool_error
-from ..protocol.validation.quotas import update_error
-from ..protocol.validation.time_limits import time_limits_error
-from .registry_records import MAX_BATCHES, Applied, NotApplied, RegistryState, passed_bytes
-from .rules import key_rules
-from .rules.command_rules import (
+from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from mesos_actor.protocol.resources.bundle import MILLI, shared
+from mesos_actor.protocol.resources.ranges import canonical
+from mesos_actor.protocol.validation.access import changed_table, digest_of, quota_changes, teams_error, weight_error
+from mesos_actor.protocol.validation.hosts import MAX_POOLS, NOT_CORDONED, changed_maintenance, cordon_error, pool_error
+from mesos_actor.protocol.validation.quotas import update_error
+from mesos_actor.protocol.validation.time_limits import time_limits_error
+from mesos_actor.raft.registry_records import MAX_BATCHES, Applied, NotApplied, RegistryState, passed_bytes
+from mesos_actor.raft.rules import key_rules
+from mesos_actor.raft.rules.command_rules import (
     existing_job,
     info_error,
     job_admission_error,

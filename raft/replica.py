@@ -22,10 +22,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from ..protocol.errors import PeerError, StorageError
-from ..protocol.ids import Term
-from ..protocol.messages.base import Message
-from ..protocol.messages.raft import (
+from mesos_actor.protocol.errors import PeerError, StorageError
+from mesos_actor.protocol.ids import Term
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.raft import (
     Appended,
     AppendEntries,
     ChunkTaken,
@@ -37,14 +37,14 @@ from ..protocol.messages.raft import (
     TakeOver,
     Vote,
 )
-from .leader import Leadership
-from .log import Identity, Journal
-from .membership import Membership
-from .progress import SILENT_S, EncodedSnapshot, FollowerProgress
-from .pysyncobj_core import RaftEngine, Timing, Unrest
-from .segment import REPAIR
-from .snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
-from .state_machine import RegistryStateMachine, Result, decode_image
+from mesos_actor.raft.leader import Leadership
+from mesos_actor.raft.log import Identity, Journal
+from mesos_actor.raft.membership import Membership
+from mesos_actor.raft.progress import SILENT_S, EncodedSnapshot, FollowerProgress
+from mesos_actor.raft.pysyncobj_core import RaftEngine, Timing, Unrest
+from mesos_actor.raft.segment import REPAIR
+from mesos_actor.raft.snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
+from mesos_actor.raft.state_machine import RegistryStateMachine, Result, decode_image
 
 PeerMessage = RequestVote | Vote | AppendEntries | Appended | InstallChunk | ChunkTaken | TakeOver | Hello
 HELLO_S = 0.5

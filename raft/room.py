@@ -6,12 +6,12 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from ..protocol.messages.base import Message
-from ..protocol.messages.containers import DiskSpace, ReportCondition
-from ..protocol.messages.raft import Appended
-from ..protocol.messages.registry import NEW_WORK
-from .replica import Replica
-from .slow_disks import SyncTimer
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
+from mesos_actor.protocol.messages.raft import Appended
+from mesos_actor.protocol.messages.registry import NEW_WORK
+from mesos_actor.raft.replica import Replica
+from mesos_actor.raft.slow_disks import SyncTimer
 
 RETRY_US = 200_000
 STEP_DOWN_US = 1_000_000

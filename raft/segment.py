@@ -23,9 +23,9 @@ from typing import NoReturn
 
 import msgspec
 
-from ..protocol.errors import LocalError, StorageError
-from ..runtime.storage.checksummed import HEAD_BYTES, Newer, Unusable, seal, unseal
-from .files import SECTOR_BYTES
+from mesos_actor.protocol.errors import LocalError, StorageError
+from mesos_actor.raft.files import SECTOR_BYTES
+from mesos_actor.runtime.storage.checksummed import HEAD_BYTES, Newer, Unusable, seal, unseal
 
 Entry = tuple[bytes, int, int]
 """`(command, index, term)`"""

@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from ..protocol.messages.containers import ReportCondition
-from ..protocol.messages.raft import SLOW_DISK_CONDITION, Timings
-from ..protocol.slowness import SLOW_FACTOR, TimingWindow, find_slow, timings_text
-from .progress import SILENT_S
-from .replica import Replica
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.raft import SLOW_DISK_CONDITION, Timings
+from mesos_actor.protocol.slowness import SLOW_FACTOR, TimingWindow, find_slow, timings_text
+from mesos_actor.raft.progress import SILENT_S
+from mesos_actor.raft.replica import Replica
 
 SLOW_US = 100_000
 """Quicker syncs are never called slow."""

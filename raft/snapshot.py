@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from ..protocol.errors import InternalError, LocalError, PeerError, StorageError
-from ..runtime.storage.checksummed import HEAD_BYTES, Newer, Unusable, running_headers, seal, unseal
-from .files import Files
-from .segment import REPAIR
+from mesos_actor.protocol.errors import InternalError, LocalError, PeerError, StorageError
+from mesos_actor.raft.files import Files
+from mesos_actor.raft.segment import REPAIR
+from mesos_actor.runtime.storage.checksummed import HEAD_BYTES, Newer, Unusable, running_headers, seal, unseal
 
 MAX_SNAPSHOT_BYTES = 1 << 30
 """The maximum encoded size. A cluster of 10,000 agents needs a few MiB."""

@@ -16,10 +16,10 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from ..protocol import releases
-from ..protocol.errors import StorageError
-from ..protocol.ids import OperationId, Principal, Term
-from ..protocol.messages.registry import (
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.errors import StorageError
+from mesos_actor.protocol.ids import OperationId, Principal, Term
+from mesos_actor.protocol.messages.registry import (
     BASE_VERSION,
     AnyClusterRecord,
     AppendAudit,
@@ -34,9 +34,9 @@ from ..protocol.messages.registry import (
     key_of,
     read_key,
 )
-from ..protocol.ownership import LOCAL
-from . import registry_state as registry
-from .registry_records import (
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.raft import registry_state as registry
+from mesos_actor.raft.registry_records import (
     MAX_AGENTS,
     MAX_FRAMEWORKS,
     VERSION,

@@ -21,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from ..actors.actor import (
+from mesos_actor.actors.actor import (
     ActorLike,
     CancelTimer,
     Context,
@@ -35,14 +35,14 @@ from ..actors.actor import (
     Stop,
     WatchLink,
 )
-from ..actors.wall_clock import WallClock
-from ..protocol.errors import ConfigError, InternalError, LocalError, MesosActorError, StorageError
-from ..protocol.ids import Address, Node, local
-from ..protocol.messages.base import Message, Record
-from ..protocol.messages.http import ActorFailed
-from ..protocol.ownership import LOCAL
-from ..protocol.senders import UserBacklog
-from .supervisor import RestartType, Supervisor
+from mesos_actor.actors.wall_clock import WallClock
+from mesos_actor.protocol.errors import ConfigError, InternalError, LocalError, MesosActorError, StorageError
+from mesos_actor.protocol.ids import Address, Node, local
+from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.messages.http import ActorFailed
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.senders import UserBacklog
+from mesos_actor.runtime.supervisor import RestartType, Supervisor
 
 Factory = Callable[[], ActorLike]
 Write = tuple[str, str, Record | None]

@@ -10,27 +10,34 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
-from ..actors.file_cursor import FileCursor
-from ..protocol.durations import rounded_up
-from ..protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
-from ..protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES, SLOWEST_BYTES_PER_S, STORE_WINDOW_BYTES, Flow
-from ..protocol.ids import Address, FrameworkId
-from ..protocol.messages.base import Message
-from ..protocol.messages.clients import Query, QueryResult
-from ..protocol.messages.containers import FileData, FileList, FindRemovals, ListFiles, ReadFile, RemovalsFound
-from ..protocol.messages.exec_sessions import ExecResult, SignalContainer
-from ..protocol.messages.scheduler import Refused
-from ..protocol.messages.values import DirectoryEntry, DirectOutput
-from ..protocol.task_state import TERMINAL, TaskState
-from .client import Client, new_id
-from .fan_out import OUT_OF_TURN_BYTES, await_turn, crowding_s
-from .progress import tell, tell_once
-from .read_ahead import find_read_ahead
-from .removal_text import removal_error, utc_text
+from mesos_actor.actors.file_cursor import FileCursor
+from mesos_actor.protocol.durations import rounded_up
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES, SLOWEST_BYTES_PER_S, STORE_WINDOW_BYTES, Flow
+from mesos_actor.protocol.ids import Address, FrameworkId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Query, QueryResult
+from mesos_actor.protocol.messages.containers import (
+    FileData,
+    FileList,
+    FindRemovals,
+    ListFiles,
+    ReadFile,
+    RemovalsFound,
+)
+from mesos_actor.protocol.messages.exec_sessions import ExecResult, SignalContainer
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.messages.values import DirectoryEntry, DirectOutput
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.fan_out import OUT_OF_TURN_BYTES, await_turn, crowding_s
+from mesos_actor.runtime.progress import tell, tell_once
+from mesos_actor.runtime.read_ahead import find_read_ahead
+from mesos_actor.runtime.removal_text import removal_error, utc_text
 
 if TYPE_CHECKING:
-    from ..protocol.rows import JsonObject
-    from ..protocol.rows.tasks import LocatedTask, TaskRow
+    from mesos_actor.protocol.rows import JsonObject
+    from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
 
 
 MAX_SILENCES = 3
@@ -155,7 +162,7 @@ class SandboxClient:
     ) -> AsyncGenerator[tuple[Request, Answer | NotFound], None]:
         """Yield each request with its answer, in order, while further ones are on their way. Needs an asyncio loop, and
         an earlier request that has found out who has the files."""
-        from .pipeline import Pipeline  # commands that only read a little do without asyncio
+        from mesos_actor.runtime.pipeline import Pipeline  # commands that only read a little do without asyncio
 
         with closing(Pipeline[Request](self.client)) as pipeline:
             while True:
@@ -268,7 +275,7 @@ class SandboxClient:
             self.direct[path] = answer.direct
             self._warn(answer.data.decode(errors="replace"))  # from before the redirection
 
-        from .direct_output import OutputElsewhere, read_direct
+        from mesos_actor.runtime.direct_output import OutputElsewhere, read_direct
 
         if not self._has_local_files:
             raise OutputElsewhere(self._task, self.direct[path], "which this server does not read")

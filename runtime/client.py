@@ -18,14 +18,14 @@ from typing import TYPE_CHECKING, Any, Literal, overload
 
 from msgspec.structs import replace
 
-from ..actors.leader_search import LeaderSearch
-from ..protocol.backoff import Backoff
-from ..protocol.durations import rounded_up
-from ..protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unanswered, Unavailable
-from ..protocol.ids import Address, OperationId, node_of
-from ..protocol.known_masters import KnownMasters
-from ..protocol.messages.base import Message
-from ..protocol.messages.questions import (
+from mesos_actor.actors.leader_search import LeaderSearch
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.durations import rounded_up
+from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unanswered, Unavailable
+from mesos_actor.protocol.ids import Address, OperationId, node_of
+from mesos_actor.protocol.known_masters import KnownMasters
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.questions import (
     ASK_ELSEWHERE,
     CONDITIONS,
     Leader,
@@ -35,27 +35,27 @@ from ..protocol.messages.questions import (
     Refused,
     WhoLeads,
 )
-from ..protocol.resources.text import shown
-from ..protocol.validation.network import is_loopback
-from ..transport.codec import encode_message
-from ..transport.invitations import is_renewal_due, store_published
-from ..transport.security import ASK_FOR_INVITATION, Keys
-from .channels import Channel, Report
-from .config_values import MAX_MASTERS, host_and_port, name_of
-from .progress import activity, tell_once
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.network import is_loopback
+from mesos_actor.runtime.channels import Channel, Report
+from mesos_actor.runtime.config_values import MAX_MASTERS, host_and_port, name_of
+from mesos_actor.runtime.progress import activity, tell_once
+from mesos_actor.transport.codec import encode_message
+from mesos_actor.transport.invitations import is_renewal_due, store_published
+from mesos_actor.transport.security import ASK_FOR_INVITATION, Keys
 
 if TYPE_CHECKING:
-    from ..protocol.flow import Flows
-    from ..protocol.messages.access import Join
-    from ..protocol.messages.clients import Order, ResolveImage
-    from ..protocol.messages.containers import FindRemovals, ListFiles, ReadFile, SendWorkdir
-    from ..protocol.messages.history import QueryHistory
-    from ..protocol.messages.jobs import ReadJob, SubmitJob
-    from ..protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
-    from ..protocol.rows.explanations import Explanation
-    from ..protocol.rows.hosts import HostRow
-    from ..protocol.rows.jobs import JobRow
-    from ..protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.flow import Flows
+    from mesos_actor.protocol.messages.access import Join
+    from mesos_actor.protocol.messages.clients import Order, ResolveImage
+    from mesos_actor.protocol.messages.containers import FindRemovals, ListFiles, ReadFile, SendWorkdir
+    from mesos_actor.protocol.messages.history import QueryHistory
+    from mesos_actor.protocol.messages.jobs import ReadJob, SubmitJob
+    from mesos_actor.protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
+    from mesos_actor.protocol.rows.explanations import Explanation
+    from mesos_actor.protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 Match = dict[str, str] | None
 """The values that the keys of a query's rows must have."""
@@ -133,7 +133,7 @@ class Client:
         #: The masters that take no connection, with the cause.
         self._absent: dict[Address, str] = {}
         if channel is None:
-            from .channels.looped import LoopedChannel
+            from mesos_actor.runtime.channels.looped import LoopedChannel
 
             channel = LoopedChannel
         self._channel = channel(self.masters, keys, self._on_report)
@@ -162,14 +162,14 @@ class Client:
     @cached_property
     def downloads(self) -> Flows:
         """The flow of bulk data from each peer."""
-        from ..protocol.flow import Flows
+        from mesos_actor.protocol.flow import Flows
 
         return Flows()
 
     @cached_property
     def uploads(self) -> Flows:
         """The flow of bulk data to each peer. Many links are much narrower in this direction."""
-        from ..protocol.flow import Flows
+        from mesos_actor.protocol.flow import Flows
 
         return Flows()
 
@@ -177,7 +177,7 @@ class Client:
         """Store the leader's `cluster.pub` if ours is due, so that a user who has joined follows a rotation. If that
         fails, the next client tries again."""
         if (keys := self.keys) is not None and keys.directory is not None and is_renewal_due(keys):
-            from ..protocol.messages.access import PublishedKeys
+            from mesos_actor.protocol.messages.access import PublishedKeys
 
             with contextlib.suppress(MesosActorError, OSError):
                 (row,) = await self.query("cluster-keys")
@@ -416,7 +416,7 @@ def slow_leader_text(leader: str) -> str:
 
 def _why_absent(master: str) -> str:
     """Say why `host:port` takes no connection, and what to do."""
-    from ..transport.routing.routes import is_unknown
+    from mesos_actor.transport.routing.routes import is_unknown
 
     host, _ = host_and_port("masters", master)
     if is_unknown(host):

@@ -16,8 +16,8 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
-from ..protocol.errors import LocalError
-from .logs import Log
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.runtime.logs import Log
 
 T = TypeVar("T")
 

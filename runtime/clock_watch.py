@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from ..actors.wall_clock import MIN_STEP_US, Period, WallClock
+from mesos_actor.actors.wall_clock import MIN_STEP_US, Period, WallClock
 
 _BOOT_CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 """Like the monotonic clock, but it counts a sleep of the host."""

@@ -23,14 +23,14 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 
 from msgspec import Struct
 
-from ..protocol.errors import DiskFull, StorageError
-from ..protocol.ids import Address
-from ..protocol.messages.base import Message, Record
-from .actor_system import Cell, Write
-from .logs import Log
-from .store import SqliteStore, Store, Transaction
-from .supervisor import Supervisor
-from .turns import MessageLoop, RuntimeSettings
+from mesos_actor.protocol.errors import DiskFull, StorageError
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.runtime.actor_system import Cell, Write
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.store import SqliteStore, Store, Transaction
+from mesos_actor.runtime.supervisor import Supervisor
+from mesos_actor.runtime.turns import MessageLoop, RuntimeSettings
 
 ROOM_RETRY_S = 0.2
 """The retry interval for a commit that failed on a full disk."""

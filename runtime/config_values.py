@@ -9,12 +9,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Sequence
 
-from ..protocol.durations import duration_ms
-from ..protocol.errors import ConfigError, InvalidInput
-from ..protocol.ids import Address, Node, address, node_of
-from ..protocol.messages.raft import MAX_REPLICAS
-from ..protocol.resources.text import bytes_of, shown
-from ..protocol.validation.network import parse_subnet
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import ConfigError, InvalidInput
+from mesos_actor.protocol.ids import Address, Node, address, node_of
+from mesos_actor.protocol.messages.raft import MAX_REPLICAS
+from mesos_actor.protocol.resources.text import bytes_of, shown
+from mesos_actor.protocol.validation.network import parse_subnet
 
 DEFAULT_MASTER_PORT = 5_050
 """(Mesos: --port of the master.)"""

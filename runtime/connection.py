@@ -10,19 +10,19 @@ import sys
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, overload
 
-from ..protocol.ids import OperationId
+from mesos_actor.protocol.ids import OperationId
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from ..protocol.messages.clients import Order
-    from ..protocol.messages.scheduler import OperationResult
-    from ..protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
-    from ..protocol.rows.explanations import Explanation
-    from ..protocol.rows.hosts import HostRow
-    from ..protocol.rows.jobs import JobRow
-    from ..protocol.rows.tasks import TaskRow
-    from .client import Client, Match
+    from mesos_actor.protocol.messages.clients import Order
+    from mesos_actor.protocol.messages.scheduler import OperationResult
+    from mesos_actor.protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
+    from mesos_actor.protocol.rows.explanations import Explanation
+    from mesos_actor.protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
+    from mesos_actor.runtime.client import Client, Match
 
 T = TypeVar("T")
 
@@ -45,9 +45,9 @@ class Connection(NamedTuple):
 
     def client(self, is_blocking: bool = False) -> Client:
         """Return a new client, for use in `async with`; see `ask` for `is_blocking`."""
-        from .channels.blocking import BlockingChannel
-        from .client import Client
-        from .credentials import credentials
+        from mesos_actor.runtime.channels.blocking import BlockingChannel
+        from mesos_actor.runtime.client import Client
+        from mesos_actor.runtime.credentials import credentials
 
         masters, keys = credentials(self.masters, self.key_dir, self.insecure)
         client = Client(masters, keys, self.timeout_s, BlockingChannel if is_blocking else None)
@@ -62,7 +62,7 @@ class Connection(NamedTuple):
 
     def ask(self, ask: Callable[[Client], Awaitable[T]]) -> T:
         """Like `call`, but starts much faster, because it has no loop. So `ask` may await only the client's methods."""
-        from .channels.blocking import complete
+        from mesos_actor.runtime.channels.blocking import complete
 
         return _outside_loop(lambda: complete(_connected(self.client(is_blocking=True), ask)))
 

@@ -13,12 +13,13 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ..protocol.environment import CONTAINER_ID, NO_MASTERS, SECRETS, TEST_MASTERS
-from ..protocol.errors import ConfigError, SecurityError
-from ..protocol.ids import Address
-from ..protocol.known_masters import MAX_ADDRESSES, KnownMasters
-from ..protocol.validation.network import is_loopback
-from ..transport.security import (
+from mesos_actor.protocol.environment import CONTAINER_ID, NO_MASTERS, SECRETS, TEST_MASTERS
+from mesos_actor.protocol.errors import ConfigError, SecurityError
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.known_masters import MAX_ADDRESSES, KnownMasters
+from mesos_actor.protocol.validation.network import is_loopback
+from mesos_actor.runtime.config_values import host_and_port, master_addresses, name_of
+from mesos_actor.transport.security import (
     KEY_FILES,
     Keys,
     key_file,
@@ -27,10 +28,9 @@ from ..transport.security import (
     stand_in_keys,
     user_key_dir,
 )
-from .config_values import host_and_port, master_addresses, name_of
 
 if TYPE_CHECKING:
-    from .logs import Log
+    from mesos_actor.runtime.logs import Log
 
 DEFAULT_MASTERS = "127.0.0.1:5050"
 """Where a one-host cluster listens unless that port is taken; see `default_masters`."""

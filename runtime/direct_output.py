@@ -12,14 +12,14 @@ import stat
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
-from ..protocol.errors import NotFound
-from ..protocol.ids import OperationId
-from ..protocol.messages.containers import FileData
-from ..protocol.messages.values import DirectOutput
-from ..protocol.task_state import TaskState
+from mesos_actor.protocol.errors import NotFound
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.values import DirectOutput
+from mesos_actor.protocol.task_state import TaskState
 
 if TYPE_CHECKING:
-    from ..protocol.rows.tasks import LocatedTask, TaskRow
+    from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
 
 CLOCK_SLACK_US = 5_000_000
 """How far a file server's clock may differ from the cluster's, if no note has measured that."""

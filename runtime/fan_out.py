@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Collection
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from ..protocol.flow import SLOWEST_BYTES_PER_S
+from mesos_actor.protocol.flow import SLOWEST_BYTES_PER_S
 
 if TYPE_CHECKING:
     import asyncio

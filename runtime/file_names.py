@@ -7,8 +7,8 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from ..protocol.errors import LocalError
-from .storage.reserve import remedy
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.runtime.storage.reserve import remedy
 
 MAX_NAME_CHARS = 100
 LOCK_NAME = "lock"

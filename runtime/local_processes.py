@@ -25,8 +25,8 @@ from typing import Protocol
 
 import psutil
 
-from ..protocol.errors import Unavailable
-from ..transport.security import create_cluster_key
+from mesos_actor.protocol.errors import Unavailable
+from mesos_actor.transport.security import create_cluster_key
 
 START_LIMIT_S = 60.0
 """The timeout for a process to become ready, on a busy machine."""

@@ -20,7 +20,7 @@ from typing import Any, Literal, TextIO
 import msgspec
 from msgspec import Struct
 
-from ..protocol.errors import ConfigError
+from mesos_actor.protocol.errors import ConfigError
 
 Level = Literal["debug", "info", "warning", "error"]
 LogStyle = Literal["text", "json", "sentences"]

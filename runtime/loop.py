@@ -10,16 +10,16 @@ import time
 from collections.abc import Callable
 from typing import Any, cast
 
-from ..protocol.errors import ConfigError, InternalError, MesosActorError, StorageError
-from ..protocol.ids import Address, Node, local
-from ..protocol.messages.base import Message
-from ..protocol.ports import Port
-from ..transport.transport import Deliver, LinkLost, Regulated, Transport
-from .commits import CommittingLoop
-from .logs import Log
-from .store import Store
-from .supervisor import Supervisor
-from .turns import PortCell, RuntimeSettings
+from mesos_actor.protocol.errors import ConfigError, InternalError, MesosActorError, StorageError
+from mesos_actor.protocol.ids import Address, Node, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.ports import Port
+from mesos_actor.runtime.commits import CommittingLoop
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.store import Store
+from mesos_actor.runtime.supervisor import Supervisor
+from mesos_actor.runtime.turns import PortCell, RuntimeSettings
+from mesos_actor.transport.transport import Deliver, LinkLost, Regulated, Transport
 
 __all__ = ["Runtime", "RuntimeSettings", "TransportFactory"]
 

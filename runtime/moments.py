@@ -6,8 +6,8 @@ import re
 from datetime import datetime, time, timedelta
 from typing import Literal
 
-from ..protocol.durations import duration_ms
-from ..protocol.errors import InvalidInput
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
 
 
 def parse_moment(text: str, now: datetime, day: Literal["next", "last", "today"]) -> datetime | None:

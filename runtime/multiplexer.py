@@ -22,8 +22,8 @@ import struct
 from collections import deque
 from collections.abc import Awaitable, Callable
 
-from ..protocol.errors import InvalidInput, MesosActorError
-from ..protocol.messages.exec_sessions import BATCH_BYTES
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError
+from mesos_actor.protocol.messages.exec_sessions import BATCH_BYTES
 
 HEADER = struct.Struct("!BII")
 """The kind, the connection's number, and the bytes that follow or that CREDIT grants."""

@@ -8,12 +8,12 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from ..protocol.flow import MAX_WINDOW_BYTES, PIECE_BYTES, Flow
-from ..protocol.ids import Address
-from ..protocol.messages.base import Message
-from ..protocol.messages.containers import FileData, FileList, ListFiles, ReadFile, SendWorkdir
-from ..protocol.messages.exec_sessions import ExecResult, ReadExec, WriteExec
-from .client import Client
+from mesos_actor.protocol.flow import MAX_WINDOW_BYTES, PIECE_BYTES, Flow
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import FileData, FileList, ListFiles, ReadFile, SendWorkdir
+from mesos_actor.protocol.messages.exec_sessions import ExecResult, ReadExec, WriteExec
+from mesos_actor.runtime.client import Client
 
 R = TypeVar("R", bound=ReadFile | ListFiles | ReadExec | WriteExec | SendWorkdir)
 

@@ -16,7 +16,7 @@ import sys
 from contextvars import ContextVar
 from time import monotonic  # by name: the line is also drawn during a simulation, which guards `time.monotonic`
 
-from .standard_streams import complain
+from mesos_actor.runtime.standard_streams import complain
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -127,7 +127,7 @@ _listener: ContextVar[Callable[[str], None] | None] = ContextVar("listener", def
 
 def tell(text: str) -> None:
     """Give the user a notice. The command line prints it; in a program it is a warning of the logger `mesos_actor`."""
-    from ..protocol.resources.text import printable_text
+    from mesos_actor.protocol.resources.text import printable_text
 
     listener = _listener.get()
     if listener is None:

@@ -11,16 +11,16 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from ..protocol.ids import Address, ContainerId, FrameworkId
-from ..protocol.messages.bounds import MAX_ID_CHARS
-from ..protocol.messages.containers import MAX_OTHERS, FileData, ReadFile
-from ..protocol.messages.values import SandboxPath
-from .client import Client, new_id
-from .fan_out import OUT_OF_TURN_BYTES, TASKS_AT_ONCE, crowding_s, fan_out
-from .progress import activity
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId
+from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
+from mesos_actor.protocol.messages.containers import MAX_OTHERS, FileData, ReadFile
+from mesos_actor.protocol.messages.values import SandboxPath
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.fan_out import OUT_OF_TURN_BYTES, TASKS_AT_ONCE, crowding_s, fan_out
+from mesos_actor.runtime.progress import activity
 
 if TYPE_CHECKING:
-    from ..protocol.rows.tasks import LocatedTask
+    from mesos_actor.protocol.rows.tasks import LocatedTask
 
     TaskFiles = tuple[LocatedTask, Sequence[str]]
 

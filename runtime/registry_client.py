@@ -12,10 +12,10 @@ from collections.abc import Callable, Collection, Iterable
 
 import msgspec
 
-from ..protocol.errors import InvalidInput, MesosActorError, Unavailable
-from ..protocol.ids import Address, Node, OperationId, address
-from ..protocol.messages.base import Message
-from ..protocol.messages.raft import (
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, Unavailable
+from mesos_actor.protocol.ids import Address, Node, OperationId, address
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.raft import (
     CHANGING,
     MAX_BACKUP_BYTES,
     UNCHANGED,
@@ -27,9 +27,9 @@ from ..protocol.messages.raft import (
     RegistryPiece,
     TransferLeadership,
 )
-from ..protocol.messages.scheduler import OperationResult, Refused
-from .client import ASK_AGAIN_S, Client, new_id, slow_leader_text
-from .config_values import MAX_MASTERS, name_of
+from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
+from mesos_actor.runtime.client import ASK_AGAIN_S, Client, new_id, slow_leader_text
+from mesos_actor.runtime.config_values import MAX_MASTERS, name_of
 
 DESCRIBE_S = 2.0
 """A replica that has not reported its status by then is shown as silent."""

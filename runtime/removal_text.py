@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from ..protocol.messages.containers import REMOVED, Removal
+from mesos_actor.protocol.messages.containers import REMOVED, Removal
 
 
 def utc_text(time_s: float) -> str:

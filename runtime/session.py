@@ -19,32 +19,32 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 import zmq
 
-from ..actors.built_in_framework import BuiltInFramework
-from ..actors.callback_names import provide
-from ..actors.callbacks import CallbackActor, Callbacks, StopRequest
-from ..actors.framework import Framework
-from ..actors.framework_parts.driver import FrameworkActor
-from ..protocol import environment
-from ..protocol.durations import rounded_up
-from ..protocol.errors import ConfigError, InternalError, LocalError, Unavailable
-from ..protocol.ids import Address, ContainerId, ExecutorId, FrameworkId
-from ..protocol.known_masters import KnownMasters
-from ..protocol.messages.jobs import STARTED_BY_LABEL
-from ..protocol.messages.scheduler import Posted
-from ..transport import master_list
-from ..transport.security import Keys
-from ..transport.transport import Deliver, LinkLost, Transport
-from ..transport.zmq import ZmqTransport
-from .config_values import name_of
-from .connection import Connection
-from .credentials import Masters, credentials
-from .logs import Log, ProgramLog
-from .loop import Runtime, RuntimeSettings, TransportFactory
-from .loop_signals import loop_signals
-from .store import MemoryStore, SqliteStore
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.actors.callback_names import provide
+from mesos_actor.actors.callbacks import CallbackActor, Callbacks, StopRequest
+from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.framework_parts.driver import FrameworkActor
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.durations import rounded_up
+from mesos_actor.protocol.errors import ConfigError, InternalError, LocalError, Unavailable
+from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId
+from mesos_actor.protocol.known_masters import KnownMasters
+from mesos_actor.protocol.messages.jobs import STARTED_BY_LABEL
+from mesos_actor.protocol.messages.scheduler import Posted
+from mesos_actor.runtime.config_values import name_of
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.credentials import Masters, credentials
+from mesos_actor.runtime.logs import Log, ProgramLog
+from mesos_actor.runtime.loop import Runtime, RuntimeSettings, TransportFactory
+from mesos_actor.runtime.loop_signals import loop_signals
+from mesos_actor.runtime.store import MemoryStore, SqliteStore
+from mesos_actor.transport import master_list
+from mesos_actor.transport.security import Keys
+from mesos_actor.transport.transport import Deliver, LinkLost, Transport
+from mesos_actor.transport.zmq import ZmqTransport
 
 if TYPE_CHECKING:
-    from ..actors.executor import Executor
+    from mesos_actor.actors.executor import Executor
 
 SLOW_CALLBACK_S = 0.1
 """A slower callback is logged, because it blocks everything else in the process."""
@@ -308,7 +308,7 @@ def run_executor(executor: Executor, log: Log | None = None) -> None:
         ConfigError: No agent has started this process.
         Exception: Whatever a callback has raised.
     """
-    from ..actors.executor import ExecutorActor  # a framework's program starts sooner without it
+    from mesos_actor.actors.executor import ExecutorActor  # a framework's program starts sooner without it
 
     agent = Address(_variable(environment.AGENT_ADDRESS))
     framework_id = FrameworkId(_variable(environment.FRAMEWORK_ID))
@@ -363,7 +363,7 @@ async def _framework_session(
     log = log or ProgramLog()
     addresses, keys = credentials(cluster.masters, cluster.key_dir, cluster.insecure, log)
     if not isinstance(framework, BuiltInFramework):  # those hand over no class, and `run` must start quickly
-        from ..actors.executor_class import executors_of, send_executors
+        from mesos_actor.actors.executor_class import executors_of, send_executors
 
         if executors_of(framework):
             await asyncio.to_thread(send_executors, framework, cluster)
@@ -424,7 +424,7 @@ def dialling(keys: Keys | None, log: Log, masters: Sequence[Address] | None = ()
 
         made = ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters or (), report=report)
         if masters is None:
-            from ..transport.routing.own_host import RoutesToAgent
+            from mesos_actor.transport.routing.own_host import RoutesToAgent
 
             made.routes = RoutesToAgent()
         return made

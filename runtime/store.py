@@ -26,11 +26,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from ..protocol.errors import DiskFull, LocalError, StorageError
-from ..protocol.messages.base import Record
-from ..transport.codec import decode_record, encode_record
-from .storage.high_water import MARK_BYTES, decode_mark, encode_mark
-from .storage.reserve import REFUSED, is_full, is_read_only, remedy
+from mesos_actor.protocol.errors import DiskFull, LocalError, StorageError
+from mesos_actor.protocol.messages.base import Record
+from mesos_actor.runtime.storage.high_water import MARK_BYTES, decode_mark, encode_mark
+from mesos_actor.runtime.storage.reserve import REFUSED, is_full, is_read_only, remedy
+from mesos_actor.transport.codec import decode_record, encode_record
 
 SCHEMA_VERSION = 2
 APPLICATION_ID = 0x6D616374

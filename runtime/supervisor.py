@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Literal
 
-from ..protocol.errors import InternalError
+from mesos_actor.protocol.errors import InternalError
 
 RestartType = Literal["permanent", "transient", "temporary"]
 """`permanent`: always restarted, even after a normal stop. `transient`: restarted only after a failure. `temporary`:

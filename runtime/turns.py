@@ -18,20 +18,20 @@ from typing import Any, TypeVarTuple
 import msgspec
 from msgspec import Struct
 
-from ..actors.actor import Send
-from ..actors.wall_clock import WallClock
-from ..protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
-from ..protocol.ids import Address, Node, Principal, actor_of, address, local, node_of
-from ..protocol.messages.base import Message
-from ..protocol.messages.scheduler import Refused
-from ..protocol.ownership import LOCAL, TRUSTED
-from ..protocol.ports import Batching, LinkListener, Port, Urgent
-from ..protocol.senders import UserBacklog
-from ..transport.transport import Regulated, Transport
-from .actor_system import ActorSystem, Cell
-from .clock_watch import ClockWatch
-from .logs import Log
-from .supervisor import Supervisor
+from mesos_actor.actors.actor import Send
+from mesos_actor.actors.wall_clock import WallClock
+from mesos_actor.protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
+from mesos_actor.protocol.ids import Address, Node, Principal, actor_of, address, local, node_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from mesos_actor.protocol.ports import Batching, LinkListener, Port, Urgent
+from mesos_actor.protocol.senders import UserBacklog
+from mesos_actor.runtime.actor_system import ActorSystem, Cell
+from mesos_actor.runtime.clock_watch import ClockWatch
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.supervisor import Supervisor
+from mesos_actor.transport.transport import Regulated, Transport
 
 MIN_SWEEP = 1_024
 """A heap with fewer entries is not swept."""

@@ -12,13 +12,13 @@ import signal
 import stat
 from pathlib import Path
 
-from ..protocol.errors import ConfigError
-from ..protocol.location import copied
-from ..protocol.messages.base import Record
-from ..protocol.messages.operations import ResourcesRecord
-from ..protocol.messages.records import AgentIdentityRecord, Location
-from .file_names import LOCK_NAME
-from .store import is_unused
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.location import copied
+from mesos_actor.protocol.messages.base import Record
+from mesos_actor.protocol.messages.operations import ResourcesRecord
+from mesos_actor.protocol.messages.records import AgentIdentityRecord, Location
+from mesos_actor.runtime.file_names import LOCK_NAME
+from mesos_actor.runtime.store import is_unused
 
 STOP_SIGNAL = signal.SIGUSR1
 """Tells the process in a work directory to end with its tasks. SIGTERM leaves them running."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol, TypeVar, overload
 
-from ..actors.framework import Framework
+from mesos_actor.actors.framework import Framework
 
 F = TypeVar("F", bound=Framework)
 F_co = TypeVar("F_co", bound=Framework, covariant=True)

@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from ..actors.settings import MasterSettings
-from ..protocol.errors import ConfigError
-from ..protocol.resources.bundle import Resources
-from ..raft.node_settings import NodeSettings
-from . import recording
-from .checks import (
+from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.raft.node_settings import NodeSettings
+from mesos_actor.simulation import recording
+from mesos_actor.simulation.checks import (
     access,
     addresses,
     agent_api,
@@ -27,20 +27,20 @@ from .checks import (
     updates,
     volumes,
 )
-from .checks import registry as replicas
-from .checks.base import ClusterInvariant, Watch
-from .checks.user_actors import ActorInvariants
-from .cluster.agents import Runs
-from .cluster.cluster import SimCluster
-from .cluster.evictions import evict
-from .cluster.fault_builder import host_name
-from .cluster.nemesis import Nemesis
-from .recorder.recorder import Recorder, TroubleWatch
-from .world.commands import run_of
-from .world.faults import RandomFaults
-from .world.kernel import WorldSettings
-from .world.plan import Plan
-from .world.world import NEEDS_TRACE, World
+from mesos_actor.simulation.checks import registry as replicas
+from mesos_actor.simulation.checks.base import ClusterInvariant, Watch
+from mesos_actor.simulation.checks.user_actors import ActorInvariants
+from mesos_actor.simulation.cluster.agents import Runs
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.evictions import evict
+from mesos_actor.simulation.cluster.fault_builder import host_name
+from mesos_actor.simulation.cluster.nemesis import Nemesis
+from mesos_actor.simulation.recorder.recorder import Recorder, TroubleWatch
+from mesos_actor.simulation.world.commands import run_of
+from mesos_actor.simulation.world.faults import RandomFaults
+from mesos_actor.simulation.world.kernel import WorldSettings
+from mesos_actor.simulation.world.plan import Plan
+from mesos_actor.simulation.world.world import NEEDS_TRACE, World
 
 ALONE_US = 5_000
 """Time for a single master with a healthy disk to create its registry and become leader. Agents start after it."""
@@ -136,7 +136,7 @@ def cluster(
         sim.tolerates_unfit_jobs = recorded.tolerates_unfit_jobs
         sim.faults.fixed = recorded.replays
     if "hypothesis" in sys.modules:  # it is optional, and only a program that has loaded it can be in one of its tests
-        from .cluster.coverage import report_coverage
+        from mesos_actor.simulation.cluster.coverage import report_coverage
 
         report_coverage(sim)
     if masters == 1:

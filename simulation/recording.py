@@ -10,11 +10,11 @@ from collections.abc import Callable
 
 import msgspec
 
-from ..protocol.task_state import TaskState
-from .cluster.cluster import SimCluster
-from .cluster.workload import AnyStep
-from .world.faults import AnyFault
-from .world.plan import Plan
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.workload import AnyStep
+from mesos_actor.simulation.world.faults import AnyFault
+from mesos_actor.simulation.world.plan import Plan
 
 MAX_KEPT = 4
 """Number of a test's latest clusters that are kept for inspection after a failure."""

@@ -98,7 +98,7 @@ def _constant(name: str, module: ModuleType) -> Entry:
             return Entry(name, f"{name}: str" if name == "__version__" else f"{name} = {field.default}", field.text)
     imports = (node for node in ast.walk(tree(module)) if isinstance(node, ast.ImportFrom))
     source = next(node for node in imports if any(alias.name == name for alias in node.names))
-    return _constant(name, importlib.import_module("." * source.level + (source.module or ""), module.__package__))
+    return _constant(name, importlib.import_module(source.module or ""))
 
 
 def _module(name: str, module: ModuleType) -> Entry:

@@ -15,11 +15,11 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from ..protocol.job_keys import account_of
-from .descriptors import reserved
-from .handshakes import Handshakes
-from .zmq_links import SENDS_TOO_MUCH, Connection, TransportState
-from .zmq_sockets import received_bytes
+from mesos_actor.protocol.job_keys import account_of
+from mesos_actor.transport.descriptors import reserved
+from mesos_actor.transport.handshakes import Handshakes
+from mesos_actor.transport.zmq_links import SENDS_TOO_MUCH, Connection, TransportState
+from mesos_actor.transport.zmq_sockets import received_bytes
 
 CHECK_S = 0.1
 """How often the size of the process is read, while it has untrusted connections."""

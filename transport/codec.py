@@ -27,12 +27,11 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
 import msgspec
 
 from mesos_actor._version import __version__
-
-from ..protocol import messages
-from ..protocol.errors import LocalError, PeerError, StorageError
-from ..protocol.ids import Node
-from ..protocol.messages.base import Message, Record
-from ..protocol.messages.questions import Refused
+from mesos_actor.protocol import messages
+from mesos_actor.protocol.errors import LocalError, PeerError, StorageError
+from mesos_actor.protocol.ids import Node
+from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.messages.questions import Refused
 
 PROTOCOL_VERSION = 1
 """The version of the frame layout. Changes to message fields do not affect it (protocol/messages/base.py)."""

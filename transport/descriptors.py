@@ -14,7 +14,7 @@ import resource
 from collections.abc import Callable
 from typing import TypeVar
 
-from ..protocol.errors import MesosActorError
+from mesos_actor.protocol.errors import MesosActorError
 
 RESERVED = 64
 """A registry opens a few files at once. While one is opened above the soft limit, connections may take a few more."""

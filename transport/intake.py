@@ -16,11 +16,11 @@ from itertools import islice
 
 import msgspec
 
-from ..protocol.ids import Node, Principal
-from ..protocol.ownership import AGENT_PRINCIPAL, SCHEDULERS_PRINCIPAL
-from ..protocol.senders import UserBacklog
-from .codec import Envelope
-from .security import ANONYMOUS, CLUSTER
+from mesos_actor.protocol.ids import Node, Principal
+from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, SCHEDULERS_PRINCIPAL
+from mesos_actor.protocol.senders import UserBacklog
+from mesos_actor.transport.codec import Envelope
+from mesos_actor.transport.security import ANONYMOUS, CLUSTER
 
 MESSAGE_COST_BYTES = 96
 """The approximate memory overhead of a queued, undecoded message."""

@@ -18,8 +18,8 @@ import msgspec
 import zmq
 from zmq.utils import z85
 
-from ..protocol.errors import SecurityError
-from .security import (
+from mesos_actor.protocol.errors import SecurityError
+from mesos_actor.transport.security import (
     KEY_FILES,
     Keys,
     MasterKey,
@@ -30,7 +30,7 @@ from .security import (
 )
 
 if TYPE_CHECKING:
-    from ..protocol.messages.access import PublishedKeys
+    from mesos_actor.protocol.messages.access import PublishedKeys
 
 PREFIX = "ma1"
 INVITATION_FILE = "invitation"
@@ -94,7 +94,7 @@ class Joining:
 
     def __init__(self, token: Token, directory: Path) -> None:
         """Changes nothing. Refuses a directory with a key of another kind or cluster."""
-        from ..protocol.keys import key_id
+        from mesos_actor.protocol.keys import key_id
 
         self._directory = directory
         self._id = key_id(token.keys.public.decode())

@@ -12,8 +12,8 @@ import zmq
 from msgspec.structs import replace
 from zmq.utils import z85
 
-from ..protocol.errors import SecurityError
-from .security import (
+from mesos_actor.protocol.errors import SecurityError
+from mesos_actor.transport.security import (
     AGENT_SUFFIX,
     Keys,
     MasterKey,

@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 import zmq
 
-from ..protocol.errors import SecurityError
-from ..protocol.ids import Address, Node, Principal, host_of
-from ..protocol.ownership import AGENT_PRINCIPAL
-from .security import CLUSTER, Keys, load_keys, with_published
+from mesos_actor.protocol.errors import SecurityError
+from mesos_actor.protocol.ids import Address, Node, Principal, host_of
+from mesos_actor.protocol.ownership import AGENT_PRINCIPAL
+from mesos_actor.transport.security import CLUSTER, Keys, load_keys, with_published
 
 _FILES = ("cluster.pub", "cluster.key", "previous.key", "master.key", "agent.key", "agents.key", "client.key")
 

@@ -19,15 +19,24 @@ from functools import partial
 import zmq
 from zmq.utils import z85
 
-from ..protocol import environment
-from ..protocol.validation.network import is_loopback
-from .descriptors import reserved
-from .routing.own_host import bracketed, every_interface, listening_at
-from .routing.routes import Bridge, Route, Routes, split
-from .zap import ZAP_ADDRESS
-from .zmq_context import close_context
-from .zmq_links import is_dialable
-from .zmq_sockets import FRAMING_BYTES, MORE, NO_WAIT, Context, Monitor, Socket, is_readable, keep_alive
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.validation.network import is_loopback
+from mesos_actor.transport.descriptors import reserved
+from mesos_actor.transport.routing.own_host import bracketed, every_interface, listening_at
+from mesos_actor.transport.routing.routes import Bridge, Route, Routes, split
+from mesos_actor.transport.zap import ZAP_ADDRESS
+from mesos_actor.transport.zmq_context import close_context
+from mesos_actor.transport.zmq_links import is_dialable
+from mesos_actor.transport.zmq_sockets import (
+    FRAMING_BYTES,
+    MORE,
+    NO_WAIT,
+    Context,
+    Monitor,
+    Socket,
+    is_readable,
+    keep_alive,
+)
 
 PART_BYTES = 32 << 10
 """A longer frame is sent in parts of this size. A peer that begins a longer part is disconnected."""

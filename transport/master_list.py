@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ..protocol.backoff import Repeats
-from ..protocol.errors import MesosActorError
-from ..protocol.ids import Address, Node, Principal, address, node_of
-from ..protocol.known_masters import KnownMasters
-from ..protocol.messages.base import Message
-from ..protocol.messages.raft import MasterList, WatchMasters
-from ..protocol.messages.scheduler import Refused
-from ..protocol.ports import BasePort, Outlet, TimerHandle
-from ..protocol.senders import Sender, may_send
+from mesos_actor.protocol.backoff import Repeats
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.ids import Address, Node, Principal, address, node_of
+from mesos_actor.protocol.known_masters import KnownMasters
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.raft import MasterList, WatchMasters
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.ports import BasePort, Outlet, TimerHandle
+from mesos_actor.protocol.senders import Sender, may_send
 
 MAILBOX = "masters"
 ACCEPTS: Mapping[type[Message], Sender] = {WatchMasters: Sender.ANYBODY, MasterList: Sender.KEY_HOLDER}

@@ -14,13 +14,12 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from mesos_actor._version import __version__
-
-from ..protocol import releases
-from ..protocol.ids import Node, OperationId, Principal
-from ..protocol.messages.base import Message
-from ..protocol.messages.questions import Refused
-from ..protocol.ownership import EXECUTOR_PRINCIPAL, JOB_PRINCIPAL
-from .codec import Batch, Frame, Unreadable
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.ids import Node, OperationId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.questions import Refused
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, JOB_PRINCIPAL
+from mesos_actor.transport.codec import Batch, Frame, Unreadable
 
 OTHER_RELEASE = "other-release"
 """The reason of the refusal."""

@@ -32,9 +32,9 @@ import zmq
 from msgspec.structs import replace
 from zmq.utils import z85
 
-from ..protocol.errors import SecurityError
-from ..protocol.ids import ContainerId, Principal
-from ..protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, JOB_PRINCIPAL, RETIRED_PRINCIPAL
+from mesos_actor.protocol.errors import SecurityError
+from mesos_actor.protocol.ids import ContainerId, Principal
+from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, JOB_PRINCIPAL, RETIRED_PRINCIPAL
 
 CLUSTER = Principal("cluster")
 """Holders of the cluster's secret."""

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol, runtime_checkable
 
-from ..protocol.ids import Address, Node, Principal
-from ..protocol.messages.base import Message
-from ..protocol.senders import UserBacklog
+from mesos_actor.protocol.ids import Address, Node, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.senders import UserBacklog
 
 Deliver = Callable[[str, Address, Principal, str, Message], None]
 """`(actor, sender, principal, cause, message)`: a decoded message for the mailbox `actor` of this process."""

@@ -15,12 +15,12 @@ from pathlib import Path
 import zmq
 from zmq.utils import z85
 
-from ..protocol.errors import SecurityError
-from ..protocol.ids import ContainerId, Principal
-from ..protocol.ownership import BANNED
-from ..protocol.validation.network import unmapped
-from .key_ring import KeyRing
-from .security import AGENT_SUFFIX, CLUSTER, Keys, executor_keys, read_authorized
+from mesos_actor.protocol.errors import SecurityError
+from mesos_actor.protocol.ids import ContainerId, Principal
+from mesos_actor.protocol.ownership import BANNED
+from mesos_actor.protocol.validation.network import unmapped
+from mesos_actor.transport.key_ring import KeyRing
+from mesos_actor.transport.security import AGENT_SUFFIX, CLUSTER, Keys, executor_keys, read_authorized
 
 MAX_UNKNOWN_KEYS = 1_000
 """Each refused key is logged once. Beyond this many keys, refusals are only counted."""

@@ -26,12 +26,12 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 import zmq
 
-from ..protocol.errors import ConfigError, LocalError, MesosActorError, SecurityError
-from ..protocol.ids import Address, ContainerId, Node, Principal, address
-from ..protocol.job_keys import account_of
-from ..protocol.messages.base import Message
-from ..protocol.messages.questions import Refused
-from ..protocol.ownership import (
+from mesos_actor.protocol.errors import ConfigError, LocalError, MesosActorError, SecurityError
+from mesos_actor.protocol.ids import Address, ContainerId, Node, Principal, address
+from mesos_actor.protocol.job_keys import account_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.questions import Refused
+from mesos_actor.protocol.ownership import (
     AGENT_PRINCIPAL,
     GONE,
     GONE_TEXT,
@@ -39,20 +39,28 @@ from ..protocol.ownership import (
     SCHEDULERS_PRINCIPAL,
     is_joined_agent,
 )
-from . import descriptors
-from .buffer_guard import BufferGuard
-from .codec import Batch, Bulk, Frame
-from .intake import is_trusted, room_for
-from .key_ring import Handshake, KeyRing, agent_at
-from .link import EpochMint, Outgoing
-from .routing.routes import HEAD_START_S, Route, Routes, addresses_of, is_unknown, relay_pass, split
-from .security import ANONYMOUS, CLUSTER, Keys
-from .settings import LISTENER_INTERVALS, TransportSettings
-from .tcp_progress import TcpProgress, read_progress
-from .transport import Deliver, LinkLost
-from .zap import Authenticator, Report, read_user_id
-from .zmq_context import close_context
-from .zmq_links import (
+from mesos_actor.transport import descriptors
+from mesos_actor.transport.buffer_guard import BufferGuard
+from mesos_actor.transport.codec import Batch, Bulk, Frame
+from mesos_actor.transport.intake import is_trusted, room_for
+from mesos_actor.transport.key_ring import Handshake, KeyRing, agent_at
+from mesos_actor.transport.link import EpochMint, Outgoing
+from mesos_actor.transport.routing.routes import (
+    HEAD_START_S,
+    Route,
+    Routes,
+    addresses_of,
+    is_unknown,
+    relay_pass,
+    split,
+)
+from mesos_actor.transport.security import ANONYMOUS, CLUSTER, Keys
+from mesos_actor.transport.settings import LISTENER_INTERVALS, TransportSettings
+from mesos_actor.transport.tcp_progress import TcpProgress, read_progress
+from mesos_actor.transport.transport import Deliver, LinkLost
+from mesos_actor.transport.zap import Authenticator, Report, read_user_id
+from mesos_actor.transport.zmq_context import close_context
+from mesos_actor.transport.zmq_links import (
     DOES_NOT_READ,
     FRAME_TOO_FULL,
     FULL,
@@ -67,9 +75,9 @@ from .zmq_links import (
     is_node,
     monotonic_us,
 )
-from .zmq_receiving import NO_BUDGET, Receiver
-from .zmq_sending import Sender
-from .zmq_sockets import FRAMING_BYTES, Context, Dialled, Listener, peer_address, received_bytes
+from mesos_actor.transport.zmq_receiving import NO_BUDGET, Receiver
+from mesos_actor.transport.zmq_sending import Sender
+from mesos_actor.transport.zmq_sockets import FRAMING_BYTES, Context, Dialled, Listener, peer_address, received_bytes
 
 _CLOSING_MAX_US = 1_000_000
 """An ended connection is removed after this time, even if some of its frames are unread."""
@@ -654,7 +662,7 @@ class ZmqTransport:
             self._state.count("refused.removed-host", node=connection.node)
             return ""
 
-        from . import releases  # only a process that listens needs it
+        from mesos_actor.transport import releases  # only a process that listens needs it
 
         version = releases.release_of(frame.version)
         may_be_newer = self.may_client_be_newer(connection.principal)

@@ -10,16 +10,16 @@ from collections.abc import Callable
 
 from msgspec import Struct, field
 
-from ..protocol.ids import Node, Principal
-from ..protocol.job_keys import account_of
-from ..protocol.messages.base import Message
-from ..protocol.messages.questions import Refused
-from .codec import Batch
-from .link import Incoming, Outgoing
-from .settings import TransportSettings
-from .tcp_progress import TcpProgress
-from .zap import Report
-from .zmq_sockets import Dialled, Listener
+from mesos_actor.protocol.ids import Node, Principal
+from mesos_actor.protocol.job_keys import account_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.questions import Refused
+from mesos_actor.transport.codec import Batch
+from mesos_actor.transport.link import Incoming, Outgoing
+from mesos_actor.transport.settings import TransportSettings
+from mesos_actor.transport.tcp_progress import TcpProgress
+from mesos_actor.transport.zap import Report
+from mesos_actor.transport.zmq_sockets import Dialled, Listener
 
 SENDS_TOO_MUCH = "sends-more-than-is-taken"
 FRAME_TOO_FULL = "too-many-messages-in-a-frame"

@@ -14,16 +14,16 @@ from collections.abc import Callable, Sequence
 import msgspec
 import zmq
 
-from ..protocol.errors import PeerError
-from ..protocol.ids import Address, Node, Principal, address
-from ..protocol.job_keys import acting_as
-from ..protocol.messages.access import Join
-from ..protocol.messages.base import Message
-from ..protocol.messages.questions import Refused
-from ..protocol.messages.raft import WatchMasters
-from ..protocol.ownership import GONE, INVITED_PRINCIPAL, JOB_PRINCIPAL
-from ..protocol.senders import UserBacklog
-from .codec import (
+from mesos_actor.protocol.errors import PeerError
+from mesos_actor.protocol.ids import Address, Node, Principal, address
+from mesos_actor.protocol.job_keys import acting_as
+from mesos_actor.protocol.messages.access import Join
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.questions import Refused
+from mesos_actor.protocol.messages.raft import WatchMasters
+from mesos_actor.protocol.ownership import GONE, INVITED_PRINCIPAL, JOB_PRINCIPAL
+from mesos_actor.protocol.senders import UserBacklog
+from mesos_actor.transport.codec import (
     MAX_CLIENT_VALUES,
     SHORT_FRAME_BYTES,
     Batch,
@@ -37,13 +37,20 @@ from .codec import (
     read_envelope,
     read_frame,
 )
-from .intake import PORTION, Account, Intake, Parcel, is_daemon, is_trusted
-from .link import FrameVerdict
-from .security import CLUSTER
-from .transport import Deliver, LinkLost, Transport
-from .zmq_links import FRAME_TOO_FULL, SENDS_TOO_MUCH, Connection, PeerLink, TransportState, monotonic_us
-from .zmq_sending import Sender
-from .zmq_sockets import FRAMING_BYTES, NO_WAIT, Dialled, is_readable
+from mesos_actor.transport.intake import PORTION, Account, Intake, Parcel, is_daemon, is_trusted
+from mesos_actor.transport.link import FrameVerdict
+from mesos_actor.transport.security import CLUSTER
+from mesos_actor.transport.transport import Deliver, LinkLost, Transport
+from mesos_actor.transport.zmq_links import (
+    FRAME_TOO_FULL,
+    SENDS_TOO_MUCH,
+    Connection,
+    PeerLink,
+    TransportState,
+    monotonic_us,
+)
+from mesos_actor.transport.zmq_sending import Sender
+from mesos_actor.transport.zmq_sockets import FRAMING_BYTES, NO_WAIT, Dialled, is_readable
 
 SMALL_FRAME_BYTES = 4_096
 """Frames up to this size may wait in ZeroMQ, which limits only their number. Larger ones are read and accounted."""
@@ -273,7 +280,7 @@ class Receiver:
             answers.add("agent", "master", "", refusal)
         elif len(part) <= SHORT_FRAME_BYTES:  # a long frame costs too much, and every peer sends short frames too
             with contextlib.suppress(PeerError):
-                from .releases import refuse_frame  # only a process that listens needs it
+                from mesos_actor.transport.releases import refuse_frame  # only a process that listens needs it
 
                 answers = refuse_frame(*read_frame(part.bytes), refusal)
         if not answers.count:

@@ -10,10 +10,10 @@ from collections.abc import Callable, Mapping
 
 import zmq
 
-from ..protocol.job_keys import account_of
-from ..protocol.ownership import EXECUTOR_PRINCIPAL
-from .zmq_links import DOES_NOT_READ, Connection, PeerLink, TransportState, monotonic_us
-from .zmq_sockets import MORE, NO_WAIT, Dialled, is_readable
+from mesos_actor.protocol.job_keys import account_of
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
+from mesos_actor.transport.zmq_links import DOES_NOT_READ, Connection, PeerLink, TransportState, monotonic_us
+from mesos_actor.transport.zmq_sockets import MORE, NO_WAIT, Dialled, is_readable
 
 RETRY_S = 0.005
 """The retry delay for a full socket, which does not signal free space itself."""

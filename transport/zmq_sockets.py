@@ -21,17 +21,17 @@ from collections.abc import Callable, Sequence
 
 import zmq
 
-from ..protocol.errors import ConfigError
-from ..protocol.ids import Node, Principal
-from ..protocol.validation.network import unmapped
-from .codec import MAX_FRAME_BYTES
-from .descriptors import reserved
-from .intake import room_for
-from .key_ring import Handshake
-from .link import Incoming, Outgoing
-from .routing.routes import Route
-from .security import ANONYMOUS, Keys
-from .settings import TransportSettings
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import Node, Principal
+from mesos_actor.protocol.validation.network import unmapped
+from mesos_actor.transport.codec import MAX_FRAME_BYTES
+from mesos_actor.transport.descriptors import reserved
+from mesos_actor.transport.intake import room_for
+from mesos_actor.transport.key_ring import Handshake
+from mesos_actor.transport.link import Incoming, Outgoing
+from mesos_actor.transport.routing.routes import Route
+from mesos_actor.transport.security import ANONYMOUS, Keys
+from mesos_actor.transport.settings import TransportSettings
 
 Socket = zmq.Socket[bytes]
 Context = zmq.Context[Socket]

@@ -13,22 +13,22 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from ...protocol.access import NOTHING
-from ...protocol.audit import CONTAINER_ENTRY_VERBS, OK, shortened
-from ...protocol.ids import Address, Node, OperationId
-from ...protocol.job_keys import owner_of
-from ...protocol.messages.access import AuditLine, ContainersEntered, OrderServed
-from ...protocol.messages.base import Message
-from ...protocol.messages.registry import AppendAudit, AuditRecord, Committed, ProposalRefused
-from ...protocol.messages.scheduler import OperationResult, Refused, Subscribed
-from ...protocol.ownership import LOCAL, TRUSTED
-from ...protocol.senders import Sender
-from ..actor import SECOND_US, Context, handles
-from ..composition import after_commit, after_refusal, recovers, timer
-from ..leader_state.entries import AgentEntry
-from ..leader_state.registry_client import Operation, PendingRequest, RegistryClient
-from ..leader_state.term_tables import TermPart, TermTables
-from ..settings import MasterSettings
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.leader_state.registry_client import Operation, PendingRequest, RegistryClient
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.protocol.access import NOTHING
+from mesos_actor.protocol.audit import CONTAINER_ENTRY_VERBS, OK, shortened
+from mesos_actor.protocol.ids import Address, Node, OperationId
+from mesos_actor.protocol.job_keys import owner_of
+from mesos_actor.protocol.messages.access import AuditLine, ContainersEntered, OrderServed
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.registry import AppendAudit, AuditRecord, Committed, ProposalRefused
+from mesos_actor.protocol.messages.scheduler import OperationResult, Refused, Subscribed
+from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from mesos_actor.protocol.senders import Sender
 
 MAX_OPEN = 10_000
 """Orders whose answer is awaited. The oldest is given up, and its line keeps no answer."""

@@ -7,27 +7,27 @@ from typing import get_args
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol import instructions
-from ...protocol.access import DEFAULT_ROLE, names_no_role
-from ...protocol.audit import MAX_ITEMS, order_text, teams_text
-from ...protocol.ids import Address, FrameworkId, Principal, Role, node_of
-from ...protocol.job_keys import acting_in, split_limited
-from ...protocol.messages.access import ApplyTeams, ChangeAccess, PutSecret
-from ...protocol.messages.agents import RegisterAgent, RegistrationPart
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import Instruct, KillByOperator, OnBehalf, ResolveImage
-from ...protocol.messages.containers import ListFiles, ReadFile, SendWorkdir
-from ...protocol.messages.jobs import PollJobs, ReportWait, SubmitJob
-from ...protocol.messages.page import AskOnBehalf
-from ...protocol.messages.registry import AccessRecord, Committed, SetAccess
-from ...protocol.messages.scheduler import Subscribe, Teardown
-from ...protocol.ownership import AGENT_PRINCIPAL, JOB_PRINCIPAL, TRUSTED, may_act_for
-from ...protocol.senders import Sender
-from ..actor import Context, handles
-from ..composition import after_commit, recovers
-from ..leader_state.registry_client import Operation, RegistryClient, request_of
-from ..leader_state.term_tables import TermPart, TermTables
-from .auditor import Auditor
+from mesos_actor.actors.access.auditor import Auditor
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit, recovers
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.access import DEFAULT_ROLE, names_no_role
+from mesos_actor.protocol.audit import MAX_ITEMS, order_text, teams_text
+from mesos_actor.protocol.ids import Address, FrameworkId, Principal, Role, node_of
+from mesos_actor.protocol.job_keys import acting_in, split_limited
+from mesos_actor.protocol.messages.access import ApplyTeams, ChangeAccess, PutSecret
+from mesos_actor.protocol.messages.agents import RegisterAgent, RegistrationPart
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, OnBehalf, ResolveImage
+from mesos_actor.protocol.messages.containers import ListFiles, ReadFile, SendWorkdir
+from mesos_actor.protocol.messages.jobs import PollJobs, ReportWait, SubmitJob
+from mesos_actor.protocol.messages.page import AskOnBehalf
+from mesos_actor.protocol.messages.registry import AccessRecord, Committed, SetAccess
+from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
+from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, JOB_PRINCIPAL, TRUSTED, may_act_for
+from mesos_actor.protocol.senders import Sender
 
 MAX_PUSHED_BYTES = 16 << 20
 """A changed table goes at once to as many agents as fit in this size. The others get it with their next launch or

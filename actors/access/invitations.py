@@ -6,10 +6,18 @@ import re
 
 import msgspec
 
-from ...protocol.ids import Address
-from ...protocol.keys import UNKNOWN_INVITATION, invitation_error, key_id, redemption_error
-from ...protocol.messages.access import Invite, Join, PublishedKeys, RevokeKeys
-from ...protocol.messages.registry import (
+from mesos_actor.actors.access.authorizer import MAX_NAME_CHARS, MAX_PUSHED_BYTES
+from mesos_actor.actors.access.job_keys import JobKeys
+from mesos_actor.actors.access.logins import Logins
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit, recovers
+from mesos_actor.actors.leader_state.key_table import KeyFiles
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.keys import UNKNOWN_INVITATION, invitation_error, key_id, redemption_error
+from mesos_actor.protocol.messages.access import Invite, Join, PublishedKeys, RevokeKeys
+from mesos_actor.protocol.messages.registry import (
     AddInvitation,
     AddJobKey,
     BanKey,
@@ -20,17 +28,9 @@ from ...protocol.messages.registry import (
     RedeemInvitation,
     RemoveKeys,
 )
-from ...protocol.messages.scheduler import OperationResult
-from ...protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL
-from ...protocol.senders import Sender
-from ..actor import Context, handles
-from ..composition import after_commit, recovers
-from ..leader_state.key_table import KeyFiles
-from ..leader_state.registry_client import Operation, RegistryClient, request_of
-from ..leader_state.term_tables import TermPart, TermTables
-from .authorizer import MAX_NAME_CHARS, MAX_PUSHED_BYTES
-from .job_keys import JobKeys
-from .logins import Logins
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL
+from mesos_actor.protocol.senders import Sender
 
 JOB_KEY_PUSHED_BYTES = 256 << 10
 """In place of MAX_PUSHED_BYTES when a key comes or goes with its job, which may happen many times a second."""

@@ -8,19 +8,19 @@ from __future__ import annotations
 
 import hashlib
 
-from ...protocol.environment import GANG_HOSTS, GANG_PORTS
-from ...protocol.ids import FrameworkId
-from ...protocol.job_keys import GANG_SECRET, SECRET_PREFIX
-from ...protocol.keys import key_id
-from ...protocol.messages.access import SecretValue
-from ...protocol.messages.history import DAY_US
-from ...protocol.messages.registry import AddJobKey, KeyRecord, RemoveKeys
-from ...protocol.messages.values import Command
-from ..actor import SECOND_US, Context
-from ..composition import timer
-from ..leader_state.entries import FrameworkEntry
-from ..leader_state.registry_client import RegistryClient
-from ..leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.registry_client import RegistryClient
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.environment import GANG_HOSTS, GANG_PORTS
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.job_keys import GANG_SECRET, SECRET_PREFIX
+from mesos_actor.protocol.keys import key_id
+from mesos_actor.protocol.messages.access import SecretValue
+from mesos_actor.protocol.messages.history import DAY_US
+from mesos_actor.protocol.messages.registry import AddJobKey, KeyRecord, RemoveKeys
+from mesos_actor.protocol.messages.values import Command
 
 CHECK_US = SECOND_US
 EXPIRY_GRACE_US = 14 * DAY_US

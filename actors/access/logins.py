@@ -18,8 +18,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...protocol.ids import Address
-from ...protocol.keys import (
+from mesos_actor.actors.access.authorizer import MAX_PUSHED_BYTES
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import after_commit, recovers, timer
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.leader_state.registry_client import Operation, PendingRequest, RegistryClient, request_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.keys import (
     LINK_VALID_MS,
     NAME_ADVICE,
     PAGE_KINDS,
@@ -29,8 +35,8 @@ from ...protocol.keys import (
     key_id,
     lifetime_error,
 )
-from ...protocol.messages.access import HttpSecret, SetHttpSecret, SignIn
-from ...protocol.messages.registry import (
+from mesos_actor.protocol.messages.access import HttpSecret, SetHttpSecret, SignIn
+from mesos_actor.protocol.messages.registry import (
     AddHttpSecrets,
     Committed,
     ExpireKeys,
@@ -38,15 +44,9 @@ from ...protocol.messages.registry import (
     KeyRecord,
     SecretFilesRecord,
 )
-from ...protocol.messages.scheduler import OperationResult
-from ...protocol.ownership import TRUSTED
-from ...protocol.senders import Sender
-from ..actor import SECOND_US, Context, handles
-from ..composition import after_commit, recovers, timer
-from ..leader_state.entries import AgentEntry
-from ..leader_state.registry_client import Operation, PendingRequest, RegistryClient, request_of
-from ..leader_state.term_tables import TermPart, TermTables
-from .authorizer import MAX_PUSHED_BYTES
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.senders import Sender
 
 RETRY_US = 10 * SECOND_US
 POLL_US = 10_000

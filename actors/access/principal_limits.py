@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-from ...protocol.ids import Principal
-from ...protocol.messages.values import Demand, FrameworkInfo
-from ...protocol.ownership import TRUSTED
-from ..leader_state.cluster_state import ClusterState
-from ..leader_state.entries import FrameworkEntry
-from ..leader_state.offer_table import OfferTable
-from ..scheduling import Allocation
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.offer_table import OfferTable
+from mesos_actor.actors.scheduling import Allocation
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo
+from mesos_actor.protocol.ownership import TRUSTED
 
 NO_LIMIT = 1 << 62
 FREE_ITEMS = 50

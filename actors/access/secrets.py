@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from ...protocol.ids import Address, FrameworkId, role_error
-from ...protocol.messages.access import PutSecret, RemoveSecret
-from ...protocol.messages.registry import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import after_commit, after_refusal, on_event, recovers, timer
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.ids import Address, FrameworkId, role_error
+from mesos_actor.protocol.messages.access import PutSecret, RemoveSecret
+from mesos_actor.protocol.messages.registry import (
     ClusterRecords,
     Command,
     Committed,
@@ -14,13 +18,9 @@ from ...protocol.messages.registry import (
     SetSecret,
     UpdateFramework,
 )
-from ...protocol.passed_variables import SECRET_LABEL, is_passed
-from ...protocol.senders import Sender
-from ...protocol.validation.secrets import secrets_error
-from ..actor import SECOND_US, Context, handles
-from ..composition import after_commit, after_refusal, on_event, recovers, timer
-from ..leader_state.registry_client import Operation, RegistryClient, request_of
-from ..leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.passed_variables import SECRET_LABEL, is_passed
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.secrets import secrets_error
 
 MAX_PENDING = 1_000
 MAX_PENDING_BYTES = 4 << 20

@@ -14,17 +14,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ...protocol.access import DEFAULT_ROLE, Access
-from ...protocol.ids import AgentId, FrameworkId, id_number
-from ...protocol.job_keys import owner_of
-from ...protocol.messages.access import AccessRule, AccessTable
-from ...protocol.messages.events import ROLE_EVENT_KINDS, ClusterEvent
-from ...protocol.messages.registry import FrameworkRecord
-from ...protocol.messages.watching import AgentRow, Changes, UsageRow
-from ...protocol.resources.bundle import Resources
-from ...protocol.resources.operations import redacted
-from ..leader_state.cluster_state import ClusterState
-from ..leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.protocol.access import DEFAULT_ROLE, Access
+from mesos_actor.protocol.ids import AgentId, FrameworkId, id_number
+from mesos_actor.protocol.job_keys import owner_of
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable
+from mesos_actor.protocol.messages.events import ROLE_EVENT_KINDS, ClusterEvent
+from mesos_actor.protocol.messages.registry import FrameworkRecord
+from mesos_actor.protocol.messages.watching import AgentRow, Changes, UsageRow
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.operations import redacted
 
 
 class Viewer:

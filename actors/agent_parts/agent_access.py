@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from ...protocol.access import Access
-from ...protocol.ids import Address, Term, local
-from ...protocol.messages.access import AccessTable, HttpSecret
-from ...protocol.messages.agents import UpdateAccess, UpdateKeys
-from ...protocol.messages.registry import AccessRecord, ClientKeysRecord
-from ...protocol.messages.values import Task
-from ...protocol.resources.bundle import Resources
-from ...protocol.resources.ranges import Ranges, canonical
-from ...protocol.senders import Sender
-from ..actor import Context, handles
-from ..settings import AgentSettings
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.ids import Address, Term, local
+from mesos_actor.protocol.messages.access import AccessTable, HttpSecret
+from mesos_actor.protocol.messages.agents import UpdateAccess, UpdateKeys
+from mesos_actor.protocol.messages.registry import AccessRecord, ClientKeysRecord
+from mesos_actor.protocol.messages.values import Task
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.ranges import Ranges, canonical
+from mesos_actor.protocol.senders import Sender
 
 ACCESS_KEY = "access"
 CLIENTS_KEY = "client-keys"

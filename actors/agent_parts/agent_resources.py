@@ -12,11 +12,19 @@ from collections.abc import Callable, Iterator
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ContainerId, local
-from ...protocol.messages import checkpoints
-from ...protocol.messages.containers import KillContainer, LaunchContainer
-from ...protocol.messages.operations import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload
+from mesos_actor.actors.composition import Composition, timer
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.actors.reservations.ledger import remembered
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ContainerId, local
+from mesos_actor.protocol.messages import checkpoints
+from mesos_actor.protocol.messages.containers import KillContainer, LaunchContainer
+from mesos_actor.protocol.messages.operations import (
     UNMEASURED,
     AcknowledgeOperation,
     ApplyOperations,
@@ -32,19 +40,11 @@ from ...protocol.messages.operations import (
     VolumeDirectory,
     VolumeTended,
 )
-from ...protocol.messages.values import Command, ExecutorInfo, Task
-from ...protocol.resources.bundle import MIB, Resource, Resources
-from ...protocol.resources.operations import apply, as_declared, checkpointed
-from ...protocol.senders import Sender
-from ...protocol.validation.mounts import mounts_of
-from ..actor import SECOND_US, Context, handles
-from ..composition import Composition, timer
-from ..conditions import Conditions
-from ..reservations.ledger import remembered
-from ..settings import AgentSettings
-from .launches import CONTAINERIZER
-from .registration import Registration
-from .workload import Executor, HostedFramework, TaskRun, Workload
+from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Task
+from mesos_actor.protocol.resources.bundle import MIB, Resource, Resources
+from mesos_actor.protocol.resources.operations import apply, as_declared, checkpointed
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.mounts import mounts_of
 
 VOLUMES = local("volumes")
 TRANSFERS = local("transfers")

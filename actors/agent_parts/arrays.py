@@ -6,15 +6,15 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import asdict, replace
 
-from ...protocol import arrays
-from ...protocol.ids import AgentId, TaskId
-from ...protocol.messages.base import Record
-from ...protocol.messages.records import ArrayRecord, StreamRecord, TaskRecord, stream_key, task_key
-from ...protocol.messages.values import InstanceEnd, TaskReport
-from ...protocol.task_state import Reason, TaskState
-from ..actor import Context
-from ..task_history import Change
-from ..task_summary import TaskSummary
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.task_history import Change
+from mesos_actor.actors.task_summary import TaskSummary
+from mesos_actor.protocol import arrays
+from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.messages.base import Record
+from mesos_actor.protocol.messages.records import ArrayRecord, StreamRecord, TaskRecord, stream_key, task_key
+from mesos_actor.protocol.messages.values import InstanceEnd, TaskReport
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 
 def history_of(end: InstanceEnd) -> list[Change]:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.messages.containers import ProbeResult
-from ...protocol.messages.records import CheckState
-from ...protocol.messages.values import GENERAL, HEALTH, Check, CheckStatus, Status, Task
-from ...protocol.task_state import TERMINAL, TaskState
+from mesos_actor.protocol.messages.containers import ProbeResult
+from mesos_actor.protocol.messages.records import CheckState
+from mesos_actor.protocol.messages.values import GENERAL, HEALTH, Check, CheckStatus, Status, Task
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
 
 def after_probe(state: CheckState, check: Check, result: ProbeResult, running_ms: int) -> tuple[CheckState, str]:

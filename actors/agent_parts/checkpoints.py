@@ -13,9 +13,18 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, local
-from ...protocol.messages.base import Record
-from ...protocol.messages.checkpoints import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.agent_resources import TRANSFERS, VOLUMES
+from mesos_actor.actors.agent_parts.file_syncs import SYNC
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, local
+from mesos_actor.protocol.messages.base import Record
+from mesos_actor.protocol.messages.checkpoints import (
     LIVE,
     ROLE,
     CheckpointRecord,
@@ -31,7 +40,7 @@ from ...protocol.messages.checkpoints import (
     directory_of,
     key_of,
 )
-from ...protocol.messages.containers import (
+from mesos_actor.protocol.messages.containers import (
     ContainerFailed,
     FetchState,
     LaunchContainer,
@@ -39,7 +48,7 @@ from ...protocol.messages.containers import (
     SlowContainer,
     SyncFiles,
 )
-from ...protocol.messages.operations import (
+from mesos_actor.protocol.messages.operations import (
     BoundVolume,
     EndTransfer,
     RunTransfer,
@@ -49,17 +58,8 @@ from ...protocol.messages.operations import (
     VolumeMove,
     VolumeTended,
 )
-from ...protocol.senders import Sender
-from ...protocol.task_state import TaskState
-from ..actor import SECOND_US, Context, handles
-from ..composition import on_event, timer
-from ..conditions import Conditions
-from ..settings import AgentSettings
-from .agent_resources import TRANSFERS, VOLUMES
-from .file_syncs import SYNC
-from .launches import CONTAINERIZER
-from .registration import Registration
-from .workload import TaskRun, Workload
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TaskState
 
 PREFIX = "checkpoint/"
 TIMER = "checkpoints"

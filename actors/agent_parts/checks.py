@@ -7,20 +7,20 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, ContainerId
-from ...protocol.messages.containers import LISTENERS, ProbeResult, StartCheck
-from ...protocol.messages.values import READINESS, TCP, Check
-from ...protocol.senders import Sender
-from ...protocol.task_state import Notice, TaskState
-from ..actor import SECOND_US, Context, handles
-from ..composition import on_event, timer
-from ..task_ports import main_port, unchecked_port
-from .check_results import after_probe
-from .exec_sessions import ExecSessions
-from .status_updates import CHECKS, StatusUpdates
-from .tasks import Tasks
-from .update_streams import WINDOW
-from .workload import TaskRun, Workload
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.check_results import after_probe
+from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
+from mesos_actor.actors.agent_parts.status_updates import CHECKS, StatusUpdates
+from mesos_actor.actors.agent_parts.tasks import Tasks
+from mesos_actor.actors.agent_parts.update_streams import WINDOW
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.task_ports import main_port, unchecked_port
+from mesos_actor.protocol.ids import Address, ContainerId
+from mesos_actor.protocol.messages.containers import LISTENERS, ProbeResult, StartCheck
+from mesos_actor.protocol.messages.values import READINESS, TCP, Check
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import Notice, TaskState
 
 REPORT_TIMER = "check:"
 """Timer prefix, followed by the container id: retries an update for which the task's stream had no room."""

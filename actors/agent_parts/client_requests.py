@@ -10,12 +10,16 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.flow import PIECE_BYTES
-from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, id_number, local
-from ...protocol.job_keys import acting_in, split_limited
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
-from ...protocol.messages.containers import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.gpu_use import GpuUse
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
+from mesos_actor.actors.agent_parts.workload import UNKNOWN, TaskRun, Workload
+from mesos_actor.protocol.flow import PIECE_BYTES
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, id_number, local
+from mesos_actor.protocol.job_keys import acting_in, split_limited
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import MAX_PAGE, Query, QueryResult
+from mesos_actor.protocol.messages.containers import (
     MAX_LISTINGS,
     STDIN,
     STREAMS,
@@ -32,7 +36,7 @@ from ...protocol.messages.containers import (
     Usage,
     WriteFile,
 )
-from ...protocol.messages.exec_sessions import (
+from mesos_actor.protocol.messages.exec_sessions import (
     AttachContainer,
     ControlExec,
     ReadExec,
@@ -41,15 +45,11 @@ from ...protocol.messages.exec_sessions import (
     StartForward,
     WriteExec,
 )
-from ...protocol.messages.health import HostMeasured
-from ...protocol.messages.scheduler import Refused
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
-from ...protocol.senders import Sender
-from ..actor import Context, handles
-from .gpu_use import GpuUse
-from .launches import CONTAINERIZER
-from .workload import UNKNOWN, TaskRun, Workload
+from mesos_actor.protocol.messages.health import HostMeasured
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
+from mesos_actor.protocol.senders import Sender
 
 SANDBOX = local("sandbox")
 SOME_CONTAINERS = OperationId("some")

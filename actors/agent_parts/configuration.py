@@ -17,26 +17,31 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol import variables
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, host_of, local
-from ...protocol.messages.agents import AskEndpoints, AskKnownPorts, KnownPorts, ServiceEndpoints
-from ...protocol.messages.bounds import MAX_ID_CHARS, MAX_MANY
-from ...protocol.messages.containers import ContainerFailed, LaunchContainer, RenderTemplates, TemplatesRendered
-from ...protocol.messages.exec_sessions import ExecResult
-from ...protocol.messages.scheduler import EditTaskTemplates, TemplatesEdited
-from ...protocol.messages.values import Command, Task, Uri
-from ...protocol.senders import Sender
-from ...protocol.task_state import TaskState
-from ...protocol.validation.rules import command_error
-from ..actor import SECOND_US, Context, handles
-from ..composition import timer
-from ..endpoint_list import Endpoint, EndpointList, addresses_in
-from .checkpoints import Checkpoints
-from .exec_sessions import ExecSessions
-from .registration import Registration
-from .status_updates import StatusUpdates
-from .workload import TaskRun, Workload
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.checkpoints import Checkpoints
+from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.endpoint_list import Endpoint, EndpointList, addresses_in
+from mesos_actor.protocol import variables
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, TaskId, host_of, local
+from mesos_actor.protocol.messages.agents import AskEndpoints, AskKnownPorts, KnownPorts, ServiceEndpoints
+from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS, MAX_MANY
+from mesos_actor.protocol.messages.containers import (
+    ContainerFailed,
+    LaunchContainer,
+    RenderTemplates,
+    TemplatesRendered,
+)
+from mesos_actor.protocol.messages.exec_sessions import ExecResult
+from mesos_actor.protocol.messages.scheduler import EditTaskTemplates, TemplatesEdited
+from mesos_actor.protocol.messages.values import Command, Task, Uri
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.validation.rules import command_error
 
 TEMPLATES = local("templates")
 POLL_TIMER = "endpoints"

@@ -14,8 +14,15 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, ContainerId, FrameworkId, local
-from ...protocol.messages.containers import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.client_requests import SANDBOX
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
+from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
+from mesos_actor.actors.composition import on_event
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, local
+from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
     DiskSpace,
@@ -27,14 +34,7 @@ from ...protocol.messages.containers import (
     SandboxSize,
     SandboxSizes,
 )
-from ...protocol.senders import Sender
-from ..actor import Context, handles
-from ..composition import on_event
-from ..conditions import Conditions
-from ..settings import AgentSettings
-from .client_requests import SANDBOX
-from .launches import CONTAINERIZER
-from .workload import Executor, TaskRun, Workload
+from mesos_actor.protocol.senders import Sender
 
 DISK = local("disk")
 CONDITION = "disk-full"

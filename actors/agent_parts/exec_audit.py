@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections import deque
 
-from ...protocol.audit import MAX_CHARS, MAX_ITEMS, served
-from ...protocol.messages.access import ContainersEntered, OrderServed
-from ...protocol.messages.bounds import MAX_FEW
-from ...protocol.messages.exec_sessions import AttachContainer, SignalContainer, StartExec, StartForward
-from ..actor import SECOND_US, Context
-from ..composition import timer
-from .registration import Registration
-from .workload import Workload
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.workload import Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.protocol.audit import MAX_CHARS, MAX_ITEMS, served
+from mesos_actor.protocol.messages.access import ContainersEntered, OrderServed
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.exec_sessions import AttachContainer, SignalContainer, StartExec, StartForward
 
 TIMER = "exec-audit"
 MAX_HELD = 50

@@ -12,15 +12,25 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol import environment
-from ...protocol.access import AGENT_USER
-from ...protocol.errors import MesosActorError
-from ...protocol.fair_bounds import evicted
-from ...protocol.flow import MIN_PIECE_BYTES
-from ...protocol.ids import Address, ContainerId, OperationId, Principal, local, node_of
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import ContainerExited, LaunchContainer
-from ...protocol.messages.exec_sessions import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.exec_audit import ExecAudit
+from mesos_actor.actors.agent_parts.launches import as_user, exit_text, with_mesos_environment
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.shares import with_share
+from mesos_actor.actors.agent_parts.task_kills import idle_notice, stop_cause
+from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.actors.task_ports import holds_port, inner_port, listed_ports
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.access import AGENT_USER
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.fair_bounds import evicted
+from mesos_actor.protocol.flow import MIN_PIECE_BYTES
+from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal, local, node_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
+from mesos_actor.protocol.messages.exec_sessions import (
     BATCH_BYTES,
     CHUNK_BYTES,
     AttachContainer,
@@ -38,24 +48,14 @@ from ...protocol.messages.exec_sessions import (
     StartForward,
     WriteExec,
 )
-from ...protocol.messages.scheduler import Refused
-from ...protocol.messages.values import Command, NamedPort, Task
-from ...protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
-from ...protocol.resources.bundle import Resources
-from ...protocol.senders import Sender
-from ...protocol.validation.container import runs_in_engine
-from ...protocol.validation.network import MAX_PORT
-from ...protocol.validation.templates import MAX_SIGNAL
-from ..actor import SECOND_US, Context, handles
-from ..composition import on_event, timer
-from ..settings import AgentSettings
-from ..task_ports import holds_port, inner_port, listed_ports
-from .exec_audit import ExecAudit
-from .launches import as_user, exit_text, with_mesos_environment
-from .registration import Registration
-from .shares import with_share
-from .task_kills import idle_notice, stop_cause
-from .workload import Executor, TaskRun, Workload
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.messages.values import Command, NamedPort, Task
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.container import runs_in_engine
+from mesos_actor.protocol.validation.network import MAX_PORT
+from mesos_actor.protocol.validation.templates import MAX_SIGNAL
 
 EXEC = local("exec")
 MAX_SESSIONS = 192

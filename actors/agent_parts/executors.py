@@ -9,7 +9,29 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ...protocol.ids import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.agent_resources import AgentResources
+from mesos_actor.actors.agent_parts.client_requests import ClientRequests
+from mesos_actor.actors.agent_parts.file_syncs import FileSyncs, unsynced_outcome
+from mesos_actor.actors.agent_parts.launches import (
+    CONTAINERIZER,
+    TaskOutcome,
+    as_user,
+    batches,
+    executor_container,
+    exit_text,
+    limitation_reason,
+    with_access,
+    with_mesos_environment,
+)
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.shares import choose_gpus, with_share
+from mesos_actor.actors.agent_parts.status_updates import RESIZE_TIMER, StatusUpdates
+from mesos_actor.actors.agent_parts.update_streams import UpdateVerdict
+from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.ids import (
     Address,
     ContainerId,
     ExecutorId,
@@ -22,9 +44,9 @@ from ...protocol.ids import (
     node_of,
     run_id,
 )
-from ...protocol.messages.agents import RunTasks
-from ...protocol.messages.bounds import MAX_LABELS_BYTES, MAX_STATUS_BYTES, MAX_STATUS_CHARS
-from ...protocol.messages.containers import (
+from mesos_actor.protocol.messages.agents import RunTasks
+from mesos_actor.protocol.messages.bounds import MAX_LABELS_BYTES, MAX_STATUS_BYTES, MAX_STATUS_CHARS
+from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     FileData,
     FileList,
@@ -32,7 +54,7 @@ from ...protocol.messages.containers import (
     KillContainer,
     ReadFile,
 )
-from ...protocol.messages.executors import (
+from mesos_actor.protocol.messages.executors import (
     ExecutorAcknowledged,
     ExecutorRegistered,
     ExecutorUpdate,
@@ -42,35 +64,13 @@ from ...protocol.messages.executors import (
     RegisterExecutor,
     ShutdownYourself,
 )
-from ...protocol.messages.jobs import claimed_properties
-from ...protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor
-from ...protocol.messages.values import CheckStatus, ExecutorInfo, Statistics, Status, Task
-from ...protocol.ownership import PREEMPTION, TRUSTED, may_act_for
-from ...protocol.resources.bundle import Resources
-from ...protocol.senders import Sender
-from ...protocol.task_state import TELLABLE, Reason, Source, TaskState
-from ..actor import Context, handles
-from ..composition import timer
-from ..settings import AgentSettings
-from .agent_resources import AgentResources
-from .client_requests import ClientRequests
-from .file_syncs import FileSyncs, unsynced_outcome
-from .launches import (
-    CONTAINERIZER,
-    TaskOutcome,
-    as_user,
-    batches,
-    executor_container,
-    exit_text,
-    limitation_reason,
-    with_access,
-    with_mesos_environment,
-)
-from .registration import Registration
-from .shares import choose_gpus, with_share
-from .status_updates import RESIZE_TIMER, StatusUpdates
-from .update_streams import UpdateVerdict
-from .workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
+from mesos_actor.protocol.messages.jobs import claimed_properties
+from mesos_actor.protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor
+from mesos_actor.protocol.messages.values import CheckStatus, ExecutorInfo, Statistics, Status, Task
+from mesos_actor.protocol.ownership import PREEMPTION, TRUSTED, may_act_for
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TELLABLE, Reason, Source, TaskState
 
 MAX_TIMESTAMP_US = 10**17
 """In the year 5138; every format of dates can show it."""

@@ -17,9 +17,16 @@ from collections.abc import Callable
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, ContainerId, local
-from ...protocol.messages.checkpoints import directory_of
-from ...protocol.messages.containers import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.agent_resources import AgentResources
+from mesos_actor.actors.agent_parts.launches import TaskOutcome
+from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
+from mesos_actor.actors.agent_parts.workload import Executor, TaskRun
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.protocol.ids import Address, ContainerId, local
+from mesos_actor.protocol.messages.checkpoints import directory_of
+from mesos_actor.protocol.messages.containers import (
     STREAMS,
     ContainerExited,
     ContainersRecovered,
@@ -28,15 +35,8 @@ from ...protocol.messages.containers import (
     SyncFiles,
     SyncOutput,
 )
-from ...protocol.senders import Sender
-from ...protocol.task_state import Reason, TaskState
-from ..actor import SECOND_US, Context, handles
-from ..composition import timer
-from ..conditions import Conditions
-from .agent_resources import AgentResources
-from .launches import TaskOutcome
-from .registration import IDENTITY_KEY, Registration
-from .workload import Executor, TaskRun
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 SYNC = local("sync")
 TIMER = "slow-syncs"

@@ -11,17 +11,17 @@ from collections.abc import Collection, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, ContainerId
-from ...protocol.messages.health import GPU_INTERVAL_US, GpuReading, GpusMeasured
-from ...protocol.resources.attributes import GPU_MEM, GPU_MODEL, Attributes
-from ...protocol.resources.bundle import MILLI
-from ...protocol.senders import Sender
-from ...protocol.task_state import TaskState
-from ..actor import SECOND_US, Context, handles
-from ..settings import AgentSettings
-from .registration import IDENTITY_KEY, Registration
-from .update_streams import UpdateStreams
-from .workload import Executor, TaskRun, Workload
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
+from mesos_actor.actors.agent_parts.update_streams import UpdateStreams
+from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.ids import Address, ContainerId
+from mesos_actor.protocol.messages.health import GPU_INTERVAL_US, GpuReading, GpusMeasured
+from mesos_actor.protocol.resources.attributes import GPU_MEM, GPU_MODEL, Attributes
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TaskState
 
 MAX_AGE_US = 4 * GPU_INTERVAL_US
 """An older reading says nothing about the present."""

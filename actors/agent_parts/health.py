@@ -17,22 +17,22 @@ from collections.abc import Callable, Container
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, ContainerId, local
-from ...protocol.messages.containers import KillContainer
-from ...protocol.messages.health import FEWER_RESOURCES, GPUS, CountGpus, GpusCounted
-from ...protocol.resources.bundle import MILLI, Resources
-from ...protocol.senders import Sender
-from ...protocol.task_state import Reason, TaskState
-from ..actor import SECOND_US, Context, handles
-from ..composition import timer
-from ..conditions import Conditions
-from ..settings import AgentSettings
-from .agent_resources import AgentResources
-from .launches import CONTAINERIZER, TaskOutcome
-from .registration import IDENTITY_KEY, Registration
-from .shares import held_by
-from .uptime import Uptime
-from .workload import TaskRun, Workload
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.agent_resources import AgentResources
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER, TaskOutcome
+from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
+from mesos_actor.actors.agent_parts.shares import held_by
+from mesos_actor.actors.agent_parts.uptime import Uptime
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.ids import Address, ContainerId, local
+from mesos_actor.protocol.messages.containers import KillContainer
+from mesos_actor.protocol.messages.health import FEWER_RESOURCES, GPUS, CountGpus, GpusCounted
+from mesos_actor.protocol.resources.bundle import MILLI, Resources
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 HEALTH = local("health")
 COUNT_TIMER = "count-gpus"

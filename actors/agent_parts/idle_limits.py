@@ -14,20 +14,20 @@ from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
-from ...protocol.durations import exact_text
-from ...protocol.environment import GANG_SIZE
-from ...protocol.ids import ContainerId, FrameworkId, TaskId
-from ...protocol.messages.bounds import MAX_FEW
-from ...protocol.messages.containers import Usage
-from ...protocol.task_state import Notice, TaskState
-from ..actor import SECOND_US, Context
-from ..composition import on_event, timer
-from .client_requests import ClientRequests
-from .gpu_use import MAX_AGE_US, GpuUse
-from .status_updates import StatusUpdates
-from .task_kills import TaskKills
-from .update_streams import WINDOW
-from .workload import TaskRun, Workload
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.agent_parts.client_requests import ClientRequests
+from mesos_actor.actors.agent_parts.gpu_use import MAX_AGE_US, GpuUse
+from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
+from mesos_actor.actors.agent_parts.task_kills import TaskKills
+from mesos_actor.actors.agent_parts.update_streams import WINDOW
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.protocol.durations import exact_text
+from mesos_actor.protocol.environment import GANG_SIZE
+from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.containers import Usage
+from mesos_actor.protocol.task_state import Notice, TaskState
 
 IDLE_TIMER = "idle"
 MIN_INTERVAL_US = 2 * SECOND_US

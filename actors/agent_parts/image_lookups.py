@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from ...protocol.ids import Address, ContainerId, FrameworkId
-from ...protocol.messages.agents import LookUpImage
-from ...protocol.messages.containers import FindDigest, ImageLookedUp, LaunchContainer
-from ...protocol.messages.values import Command
-from ...protocol.resources.bundle import Resources
-from ...protocol.senders import Sender
-from ..actor import Context, handles
-from .launches import CONTAINERIZER, with_access
-from .workload import Workload
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER, with_access
+from mesos_actor.actors.agent_parts.workload import Workload
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId
+from mesos_actor.protocol.messages.agents import LookUpImage
+from mesos_actor.protocol.messages.containers import FindDigest, ImageLookedUp, LaunchContainer
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.senders import Sender
 
 
 class ImageLookups:

@@ -11,17 +11,17 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol import environment
-from ...protocol.access import Access
-from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local
-from ...protocol.job_keys import GANG_SECRET, SECRET_PREFIX
-from ...protocol.messages.access import SecretValue
-from ...protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer, Lease
-from ...protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
-from ...protocol.messages.values.commands import OOM_KILLS_PROCESS
-from ...protocol.ownership import TRUSTED
-from ...protocol.task_state import Notice, Reason, TaskState
-from ...protocol.validation.network import BRIDGE
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local
+from mesos_actor.protocol.job_keys import GANG_SECRET, SECRET_PREFIX
+from mesos_actor.protocol.messages.access import SecretValue
+from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer, Lease
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
+from mesos_actor.protocol.messages.values.commands import OOM_KILLS_PROCESS
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.task_state import Notice, Reason, TaskState
+from mesos_actor.protocol.validation.network import BRIDGE
 
 
 def volume_refusal(task: Task, principal: Principal, grants: Collection[str]) -> str | None:

@@ -10,9 +10,25 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ...protocol.ids import AgentId, ContainerId
-from ...protocol.messages.base import Record
-from ...protocol.messages.containers import (
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.agent_parts.arrays import Array, RecordHolder, delete_ended, with_stand_ins
+from mesos_actor.actors.agent_parts.executors import Executors
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER, TaskOutcome, absent_outcome
+from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
+from mesos_actor.actors.agent_parts.tasks import Tasks
+from mesos_actor.actors.agent_parts.update_streams import Stream
+from mesos_actor.actors.agent_parts.workload import (
+    OWNER_PREFIX,
+    Executor,
+    HostedFramework,
+    TaskRun,
+    Workload,
+    acknowledged_streams,
+)
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.ids import AgentId, ContainerId
+from mesos_actor.protocol.messages.base import Record
+from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     ForgetContainer,
@@ -20,18 +36,9 @@ from ...protocol.messages.containers import (
     RecoverContainers,
     RecoveredContainer,
 )
-from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord
-from ...protocol.messages.values import OutputLimit, TaskReport
-from ...protocol.task_state import Reason, TaskState
-from ..actor import SECOND_US, Context
-from ..settings import AgentSettings
-from .arrays import Array, RecordHolder, delete_ended, with_stand_ins
-from .executors import Executors
-from .launches import CONTAINERIZER, TaskOutcome, absent_outcome
-from .status_updates import StatusUpdates
-from .tasks import Tasks
-from .update_streams import Stream
-from .workload import OWNER_PREFIX, Executor, HostedFramework, TaskRun, Workload, acknowledged_streams
+from mesos_actor.protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord
+from mesos_actor.protocol.messages.values import OutputLimit, TaskReport
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 RECOVER_TIMER = "recover"
 REPEAT_US = 5_000_000

@@ -9,12 +9,17 @@ from collections.abc import Callable
 
 import msgspec
 
-from ...protocol.backoff import Backoff
-from ...protocol.ids import Address, AgentId, Node, Term, address, local, node_of
-from ...protocol.known_masters import KnownMasters
-from ...protocol.location import known
-from ...protocol.message_sizes import MAX_ORDER_BYTES
-from ...protocol.messages.agents import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.update_streams import UpdateStreams
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_search import LeaderSearch
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.ids import Address, AgentId, Node, Term, address, local, node_of
+from mesos_actor.protocol.known_masters import KnownMasters
+from mesos_actor.protocol.location import known
+from mesos_actor.protocol.message_sizes import MAX_ORDER_BYTES
+from mesos_actor.protocol.messages.agents import (
     NoteRelease,
     Ping,
     Pong,
@@ -24,18 +29,13 @@ from ...protocol.messages.agents import (
     RegistrationPartReceived,
     RunTasks,
 )
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import Lease
-from ...protocol.messages.records import AgentIdentityRecord
-from ...protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
-from ...protocol.ownership import GONE, TRUSTED
-from ...protocol.releases import Release, parse_release
-from ...protocol.senders import Sender
-from ..actor import Context, handles
-from ..composition import timer
-from ..leader_search import LeaderSearch
-from ..settings import AgentSettings
-from .update_streams import UpdateStreams
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import Lease
+from mesos_actor.protocol.messages.records import AgentIdentityRecord
+from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
+from mesos_actor.protocol.ownership import GONE, TRUSTED
+from mesos_actor.protocol.releases import Release, parse_release
+from mesos_actor.protocol.senders import Sender
 
 IDENTITY_KEY = "identity"
 REGISTER_TIMER = "register"

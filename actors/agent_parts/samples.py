@@ -8,20 +8,20 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.access import AGENT_USER
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ContainerId
-from ...protocol.messages.containers import CPU, SampleTask, StartCheck, TaskSampled, Usage
-from ...protocol.messages.values import COMMAND, Task
-from ...protocol.senders import Sender
-from ...protocol.validation.gauges import gauge_error
-from ..actor import Context, handles
-from ..composition import timer
-from ..task_ports import holds_port, inner_port, listed_ports
-from .client_requests import ClientRequests
-from .exec_sessions import ExecSessions
-from .status_updates import CHECKS
-from .workload import TaskRun, Workload
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.client_requests import ClientRequests
+from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
+from mesos_actor.actors.agent_parts.status_updates import CHECKS
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.task_ports import holds_port, inner_port, listed_ports
+from mesos_actor.protocol.access import AGENT_USER
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ContainerId
+from mesos_actor.protocol.messages.containers import CPU, SampleTask, StartCheck, TaskSampled, Usage
+from mesos_actor.protocol.messages.values import COMMAND, Task
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.gauges import gauge_error
 
 CPU_TIMER = "cpu-sample:"
 """Timer prefix, followed by the container id."""

@@ -6,13 +6,13 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from ...protocol import environment
-from ...protocol.ids import address, host_of, node_of
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.resources.bundle import Resources
-from ..settings import AgentSettings
-from .registration import Registration
-from .workload import Executor, TaskRun, Workload
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.ids import address, host_of, node_of
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.resources.bundle import Resources
 
 
 def choose_gpus(wanted: Resources, workload: Workload, settings: AgentSettings, offered: Resources) -> tuple[str, ...]:

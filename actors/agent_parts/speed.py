@@ -6,17 +6,17 @@ watches the writes that its tasks cause. It writes for the sake of a sample afte
 
 from __future__ import annotations
 
-from ...protocol.ids import Address, local
-from ...protocol.messages.health import SLOW_HANDLER_US, SLOW_SYNC_US, WriteTimed
-from ...protocol.senders import Sender
-from ...protocol.slowness import TimingWindow
-from ..actor import SECOND_US, Context, handles
-from ..composition import timer
-from ..conditions import Conditions
-from .disk_pressure import CONDITION as DISK_FULL
-from .file_syncs import FileSyncs
-from .registration import IDENTITY_KEY, Registration
-from .workload import Workload
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.disk_pressure import CONDITION as DISK_FULL
+from mesos_actor.actors.agent_parts.file_syncs import FileSyncs
+from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
+from mesos_actor.actors.agent_parts.workload import Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.protocol.ids import Address, local
+from mesos_actor.protocol.messages.health import SLOW_HANDLER_US, SLOW_SYNC_US, WriteTimed
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.slowness import TimingWindow
 
 TIMER = "lateness"
 SAMPLES = 3

@@ -11,30 +11,30 @@ from collections import Counter, deque
 
 from msgspec.structs import replace
 
-from ...protocol import arrays
-from ...protocol.environment import GANG_RANK
-from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId, UpdateId, local, run_id
-from ...protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
-from ...protocol.messages.bounds import MAX_REASON_CHARS
-from ...protocol.messages.containers import ForgetContainer, StopChecks
-from ...protocol.messages.hosts import HANDLES_DRAINS
-from ...protocol.messages.records import CheckState
-from ...protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, ExecutorLost, Update
-from ...protocol.messages.values import InstanceEnd, Status, TaskReport
-from ...protocol.ownership import DRAIN, EVICTORS, SHUTDOWN
-from ...protocol.senders import Sender
-from ...protocol.task_state import Notice, Reason, Source, TaskState
-from ...protocol.validation.task_queue import indexes_error
-from ..actor import Context, handles
-from ..composition import Composition, timer
-from ..settings import AgentSettings
-from ..task_history import with_killer
-from .arrays import Array, delete_ended, history_of
-from .check_results import is_healthy, with_checks
-from .launches import CONTAINERIZER, TaskOutcome
-from .registration import Registration
-from .update_streams import Stream, TaskKey, UpdateStreams
-from .workload import HostedFramework, PoolLifetime, TaskRun, Workload
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.arrays import Array, delete_ended, history_of
+from mesos_actor.actors.agent_parts.check_results import is_healthy, with_checks
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER, TaskOutcome
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.update_streams import Stream, TaskKey, UpdateStreams
+from mesos_actor.actors.agent_parts.workload import HostedFramework, PoolLifetime, TaskRun, Workload
+from mesos_actor.actors.composition import Composition, timer
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.actors.task_history import with_killer
+from mesos_actor.protocol import arrays
+from mesos_actor.protocol.environment import GANG_RANK
+from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId, UpdateId, local, run_id
+from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
+from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
+from mesos_actor.protocol.messages.containers import ForgetContainer, StopChecks
+from mesos_actor.protocol.messages.hosts import HANDLES_DRAINS
+from mesos_actor.protocol.messages.records import CheckState
+from mesos_actor.protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, ExecutorLost, Update
+from mesos_actor.protocol.messages.values import InstanceEnd, Status, TaskReport
+from mesos_actor.protocol.ownership import DRAIN, EVICTORS, SHUTDOWN
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import Notice, Reason, Source, TaskState
+from mesos_actor.protocol.validation.task_queue import indexes_error
 
 CHECKS = local("checks")
 UPDATES_TIMER = "updates"

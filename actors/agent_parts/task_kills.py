@@ -19,22 +19,22 @@ from collections.abc import Callable, Collection
 
 from msgspec.structs import replace
 
-from ...protocol.durations import exact_text
-from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId
-from ...protocol.messages.agents import KillTaken, KillTask, ShutdownExecutor, ShutdownFramework
-from ...protocol.messages.containers import KillContainer
-from ...protocol.messages.scheduler import WARN_FIRST
-from ...protocol.ownership import EVICTORS
-from ...protocol.senders import Sender
-from ...protocol.task_state import Notice, Reason, TaskState
-from ..actor import Context, handles
-from ..composition import timer
-from ..task_history import EVICTIONS
-from .executors import Executors
-from .launches import CONTAINERIZER, TaskOutcome
-from .status_updates import StatusUpdates
-from .task_queues import TaskQueues
-from .workload import TaskRun, Workload
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.executors import Executors
+from mesos_actor.actors.agent_parts.launches import CONTAINERIZER, TaskOutcome
+from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
+from mesos_actor.actors.agent_parts.task_queues import TaskQueues
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.task_history import EVICTIONS
+from mesos_actor.protocol.durations import exact_text
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, TaskId
+from mesos_actor.protocol.messages.agents import KillTaken, KillTask, ShutdownExecutor, ShutdownFramework
+from mesos_actor.protocol.messages.containers import KillContainer
+from mesos_actor.protocol.messages.scheduler import WARN_FIRST
+from mesos_actor.protocol.ownership import EVICTORS
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import Notice, Reason, TaskState
 
 DELAY_TIMER = "shutdown-delay:"
 """Timer prefix, followed by the container id."""

@@ -15,22 +15,22 @@ from collections.abc import Callable, Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.arrays import prefix_of
-from ...protocol.ids import ContainerId, FrameworkId, TaskId, run_id
-from ...protocol.messages.agents import KillTask, RunTasks
-from ...protocol.messages.records import ArrayRecord, TaskRecord, task_key
-from ...protocol.messages.values import ArrayName, Task
-from ...protocol.ownership import EVICTORS
-from ...protocol.task_state import Reason, TaskState
-from ...protocol.validation.task_queue import DROP_REASON, QUEUE_TIMEOUT_US
-from ..actor import Context
-from ..composition import timer
-from ..conditions import Conditions
-from .arrays import Array
-from .registration import Registration
-from .status_updates import StatusUpdates
-from .update_streams import TaskKey
-from .workload import TaskRun, Workload
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.agent_parts.arrays import Array
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
+from mesos_actor.actors.agent_parts.update_streams import TaskKey
+from mesos_actor.actors.agent_parts.workload import TaskRun, Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.protocol.arrays import prefix_of
+from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId, run_id
+from mesos_actor.protocol.messages.agents import KillTask, RunTasks
+from mesos_actor.protocol.messages.records import ArrayRecord, TaskRecord, task_key
+from mesos_actor.protocol.messages.values import ArrayName, Task
+from mesos_actor.protocol.ownership import EVICTORS
+from mesos_actor.protocol.task_state import Reason, TaskState
+from mesos_actor.protocol.validation.task_queue import DROP_REASON, QUEUE_TIMEOUT_US
 
 TIMER = "queue:"
 """Timer prefix, followed by the queue's name."""

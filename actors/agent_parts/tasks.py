@@ -9,43 +9,14 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from ...protocol.arrays import indexes_in, queued_ids, task_ids
-from ...protocol.environment import is_offered_pmi
-from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error, run_id
-from ...protocol.messages.agents import RunTasks, Vacate
-from ...protocol.messages.containers import (
-    ContainerExited,
-    ContainerFailed,
-    ContainerStarted,
-    ForgetContainer,
-    ImageFacts,
-    KillContainer,
-    LaunchContainer,
-    StopChecks,
-)
-from ...protocol.messages.executors import KillExecutorTask
-from ...protocol.messages.jobs import claimed_properties
-from ...protocol.messages.records import CheckState
-from ...protocol.messages.scheduler import SetTimeLimits
-from ...protocol.messages.values import NO_LIMITS, Command, Task
-from ...protocol.messages.values.commands import SIGNALS
-from ...protocol.ownership import DRAIN, TRUSTED
-from ...protocol.releases import THIS
-from ...protocol.resources.ranges import contains
-from ...protocol.senders import Sender
-from ...protocol.task_state import Notice, Reason, TaskState
-from ...protocol.validation.mounts import describe_unmounted
-from ..actor import Context, handles
-from ..composition import timer
-from ..settings import AgentSettings
-from ..task_ports import unchecked_port
-from .agent_resources import AgentResources
-from .configuration import Configuration
-from .exec_sessions import ExecSessions
-from .executors import Executors
-from .file_syncs import FileSyncs, sync_output, unsynced_outcome
-from .health import Health
-from .launches import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.agent_resources import AgentResources
+from mesos_actor.actors.agent_parts.configuration import Configuration
+from mesos_actor.actors.agent_parts.exec_sessions import ExecSessions
+from mesos_actor.actors.agent_parts.executors import Executors
+from mesos_actor.actors.agent_parts.file_syncs import FileSyncs, sync_output, unsynced_outcome
+from mesos_actor.actors.agent_parts.health import Health
+from mesos_actor.actors.agent_parts.launches import (
     CONTAINERIZER,
     TaskOutcome,
     as_user,
@@ -59,12 +30,41 @@ from .launches import (
     with_mesos_environment,
     without_survived_limit,
 )
-from .registration import Registration
-from .shares import choose_gpus, with_share
-from .status_updates import CHECKS, COMPLETION_TIMER, StatusUpdates
-from .task_kills import WARNING_MS, TaskKills, idle_outcome, sidecar_failure
-from .task_queues import NOT_STARTED, TaskQueues
-from .workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.shares import choose_gpus, with_share
+from mesos_actor.actors.agent_parts.status_updates import CHECKS, COMPLETION_TIMER, StatusUpdates
+from mesos_actor.actors.agent_parts.task_kills import WARNING_MS, TaskKills, idle_outcome, sidecar_failure
+from mesos_actor.actors.agent_parts.task_queues import NOT_STARTED, TaskQueues
+from mesos_actor.actors.agent_parts.workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.actors.task_ports import unchecked_port
+from mesos_actor.protocol.arrays import indexes_in, queued_ids, task_ids
+from mesos_actor.protocol.environment import is_offered_pmi
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error, run_id
+from mesos_actor.protocol.messages.agents import RunTasks, Vacate
+from mesos_actor.protocol.messages.containers import (
+    ContainerExited,
+    ContainerFailed,
+    ContainerStarted,
+    ForgetContainer,
+    ImageFacts,
+    KillContainer,
+    LaunchContainer,
+    StopChecks,
+)
+from mesos_actor.protocol.messages.executors import KillExecutorTask
+from mesos_actor.protocol.messages.jobs import claimed_properties
+from mesos_actor.protocol.messages.records import CheckState
+from mesos_actor.protocol.messages.scheduler import SetTimeLimits
+from mesos_actor.protocol.messages.values import NO_LIMITS, Command, Task
+from mesos_actor.protocol.messages.values.commands import SIGNALS
+from mesos_actor.protocol.ownership import DRAIN, TRUSTED
+from mesos_actor.protocol.releases import THIS
+from mesos_actor.protocol.resources.ranges import contains
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import Notice, Reason, TaskState
+from mesos_actor.protocol.validation.mounts import describe_unmounted
 
 NO_LIMITS_HERE = (
     "The task has limits, and this agent cannot enforce them (it does not use cgroup v2): launch the task without "

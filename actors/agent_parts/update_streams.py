@@ -30,14 +30,14 @@ from collections import deque
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.backoff import Backoff
-from ...protocol.ids import ContainerId, FrameworkId, TaskId, UpdateId
-from ...protocol.messages.records import CheckState, StreamRecord, stream_key
-from ...protocol.messages.scheduler import Update
-from ...protocol.messages.values import Status, TaskReport
-from ...protocol.task_state import TERMINAL, TRANSITIONS, TaskState
-from ..task_history import Change, note
-from ..wall_clock import MIN_STEP_US
+from mesos_actor.actors.task_history import Change, note
+from mesos_actor.actors.wall_clock import MIN_STEP_US
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId, UpdateId
+from mesos_actor.protocol.messages.records import CheckState, StreamRecord, stream_key
+from mesos_actor.protocol.messages.scheduler import Update
+from mesos_actor.protocol.messages.values import Status, TaskReport
+from mesos_actor.protocol.task_state import TERMINAL, TRANSITIONS, TaskState
 
 WINDOW = 16
 """Updates of one stream that may be in flight; more wait for an acknowledgement."""

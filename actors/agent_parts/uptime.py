@@ -10,17 +10,17 @@ from collections import deque
 
 from msgspec.structs import replace
 
-from ...protocol.durations import rounded_up
-from ...protocol.ids import Address, local
-from ...protocol.messages.health import CRASHES, DISK_HANGS, DISK_SLOW_US, MAX_CRASHES, RecordsWritten, rest_us
-from ...protocol.senders import Sender
-from ..actor import SECOND_US, Context, handles
-from ..composition import timer
-from ..conditions import Conditions
-from ..settings import AgentSettings
-from .disk_pressure import CONDITION as DISK_FULL
-from .registration import IDENTITY_KEY, Registration
-from .workload import Workload
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.disk_pressure import CONDITION as DISK_FULL
+from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
+from mesos_actor.actors.agent_parts.workload import Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.durations import rounded_up
+from mesos_actor.protocol.ids import Address, local
+from mesos_actor.protocol.messages.health import CRASHES, DISK_HANGS, DISK_SLOW_US, MAX_CRASHES, RecordsWritten, rest_us
+from mesos_actor.protocol.senders import Sender
 
 REST_TIMER = "rest"
 BUSY_MARK_US = 60 * SECOND_US

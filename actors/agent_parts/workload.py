@@ -17,10 +17,18 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import asdict, replace
 
-from ...protocol.access import DEFAULT_ROLE, Access
-from ...protocol.decoded_size import decoded_bytes
-from ...protocol.fair_bounds import evicted
-from ...protocol.ids import (
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.agent_parts.agent_access import ports_of, with_team_defaults
+from mesos_actor.actors.agent_parts.arrays import Array, RecordHolder
+from mesos_actor.actors.agent_parts.launches import TaskOutcome
+from mesos_actor.actors.agent_parts.update_streams import Stream
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.actors.task_history import brief
+from mesos_actor.actors.task_summary import TaskSummary
+from mesos_actor.protocol.access import DEFAULT_ROLE, Access
+from mesos_actor.protocol.decoded_size import decoded_bytes
+from mesos_actor.protocol.fair_bounds import evicted
+from mesos_actor.protocol.ids import (
     Address,
     ContainerId,
     ExecutorId,
@@ -32,33 +40,31 @@ from ...protocol.ids import (
     UpdateId,
     node_of,
 )
-from ...protocol.messages.agents import MAX_SLOW_STARTS, ExecutorReport, SlowStart
-from ...protocol.messages.base import Message, Record
-from ...protocol.messages.bounds import MAX_CONDITION_TEXT, MAX_FEW
-from ...protocol.messages.checkpoints import key_of
-from ...protocol.messages.containers import ContainerExited, LaunchContainer, SlowContainer, UpdateContainer
-from ...protocol.messages.history import LaunchOrigin
-from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord, task_key
-from ...protocol.messages.values import (
+from mesos_actor.protocol.messages.agents import MAX_SLOW_STARTS, ExecutorReport, SlowStart
+from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.messages.bounds import MAX_CONDITION_TEXT, MAX_FEW
+from mesos_actor.protocol.messages.checkpoints import key_of
+from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer, SlowContainer, UpdateContainer
+from mesos_actor.protocol.messages.history import LaunchOrigin
+from mesos_actor.protocol.messages.records import (
+    AgentFrameworkRecord,
+    ExecutorRecord,
+    StreamRecord,
+    TaskRecord,
+    task_key,
+)
+from mesos_actor.protocol.messages.values import (
     EndCause,
     ExecutorInfo,
     FrameworkInfo,
     Task,
     TaskReport,
 )
-from ...protocol.ownership import LOCAL, TRUSTED
-from ...protocol.resources.bundle import Resources
-from ...protocol.resources.entry import Resource
-from ...protocol.resources.ranges import Ranges, canonical, subtract
-from ...protocol.validation.limits import Total
-from ..actor import Context
-from ..settings import AgentSettings
-from ..task_history import brief
-from ..task_summary import TaskSummary
-from .agent_access import ports_of, with_team_defaults
-from .arrays import Array, RecordHolder
-from .launches import TaskOutcome
-from .update_streams import Stream
+from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.entry import Resource
+from mesos_actor.protocol.resources.ranges import Ranges, canonical, subtract
+from mesos_actor.protocol.validation.limits import Total
 
 PORTION_TASKS = 100
 PORTION_BYTES = 256 * 1024

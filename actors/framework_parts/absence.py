@@ -5,15 +5,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ...protocol.durations import rounded_up
-from ...protocol.messages.scheduler import Heartbeat
-from ...protocol.messages.values import Status
-from ...protocol.task_state import Reason, Source, TaskState
-from ..actor import SECOND_US, Context
-from ..composition import timer
-from .link import LeaderLink
-from .subscription import Subscription
-from .tracked_tasks import TrackedTasks
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.framework_parts.link import LeaderLink
+from mesos_actor.actors.framework_parts.subscription import Subscription
+from mesos_actor.actors.framework_parts.tracked_tasks import TrackedTasks
+from mesos_actor.protocol.durations import rounded_up
+from mesos_actor.protocol.messages.scheduler import Heartbeat
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
 REPORT_US = 15 * SECOND_US
 """An absence of this length is no election, and is logged."""

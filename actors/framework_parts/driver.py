@@ -14,15 +14,26 @@ from types import MappingProxyType
 
 from msgspec.structs import replace
 
-from ...protocol.backoff import Backoff
-from ...protocol.errors import ConfigError, LocalError, PeerError
-from ...protocol.ids import Address, Node, OperationId, TaskId, node_of
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import QueryResult
-from ...protocol.messages.containers import FileData
-from ...protocol.messages.exec_sessions import SignalContainer
-from ...protocol.messages.records import MAX_KEPT_BYTES, USER_KEY, SubscriptionRecord, UserRecord
-from ...protocol.messages.scheduler import (
+from mesos_actor.actors.actor import SECOND_US, Context, anybody, handles
+from mesos_actor.actors.callback_names import provide
+from mesos_actor.actors.callbacks import CallbackActor, CallbackHost
+from mesos_actor.actors.composition import Composition, timer
+from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.framework_parts.absence import Absence
+from mesos_actor.actors.framework_parts.link import LeaderLink
+from mesos_actor.actors.framework_parts.offer_book import OfferBook
+from mesos_actor.actors.framework_parts.requests import Requests
+from mesos_actor.actors.framework_parts.subscription import SUBSCRIPTION, RoleRequests, Subscription, new_operation_id
+from mesos_actor.actors.framework_parts.tracked_tasks import TrackedTasks
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.errors import ConfigError, LocalError, PeerError
+from mesos_actor.protocol.ids import Address, Node, OperationId, TaskId, node_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.exec_sessions import SignalContainer
+from mesos_actor.protocol.messages.records import MAX_KEPT_BYTES, USER_KEY, SubscriptionRecord, UserRecord
+from mesos_actor.protocol.messages.scheduler import (
     ASK_ELSEWHERE,
     Accept,
     AcceptGang,
@@ -36,19 +47,8 @@ from ...protocol.messages.scheduler import (
     Teardown,
     Unsubscribe,
 )
-from ...protocol.messages.values import Status
-from ...protocol.senders import Sender
-from ..actor import SECOND_US, Context, anybody, handles
-from ..callback_names import provide
-from ..callbacks import CallbackActor, CallbackHost
-from ..composition import Composition, timer
-from ..framework import Framework
-from .absence import Absence
-from .link import LeaderLink
-from .offer_book import OfferBook
-from .requests import Requests
-from .subscription import SUBSCRIPTION, RoleRequests, Subscription, new_operation_id
-from .tracked_tasks import TrackedTasks
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.senders import Sender
 
 MAX_KEPT = 1_001_000
 """Limit on the records that an author may persist: one per instance of the largest batch at worst, plus a margin."""

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
-from ...protocol.errors import LocalError
-from ...protocol.ids import Address, FrameworkId
-from ...protocol.messages.base import Message
-from ...protocol.messages.scheduler import Teardown
-from ...protocol.messages.values import FrameworkInfo
-from ..actor import Context
-from ..built_in_framework import BuiltInFramework
-from ..callbacks import CallbackActor
-from ..framework import Framework, info_of
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.actors.callbacks import CallbackActor
+from mesos_actor.actors.framework import Framework, info_of
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import Address, FrameworkId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.messages.values import FrameworkInfo
 
 
 class LeaderLink:

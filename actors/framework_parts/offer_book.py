@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ...protocol import arrays
-from ...protocol.errors import LocalError
-from ...protocol.ids import Address, AgentId, OfferId
-from ...protocol.message_sizes import MAX_ACCEPT_BYTES, encoded
-from ...protocol.messages.bounds import MAX_GANG_TASKS
-from ...protocol.messages.hosts import AnswerInverseOffer, InverseOffer, InverseOffers
-from ...protocol.messages.operations import AcknowledgeOperation, OperationUpdate
-from ...protocol.messages.scheduler import Accept, AcceptGang, Decline, Offers, OperationResult, Rescind
-from ...protocol.messages.values import Filters, Launch, Offer, Status
-from ...protocol.senders import Sender
-from ...protocol.task_state import Notice, Reason, Source, TaskState
-from ..actor import Context, handles
-from .link import LeaderLink
-from .requests import Requests
-from .tracked_tasks import TrackedTasks
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.framework_parts.link import LeaderLink
+from mesos_actor.actors.framework_parts.requests import Requests
+from mesos_actor.actors.framework_parts.tracked_tasks import TrackedTasks
+from mesos_actor.protocol import arrays
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import Address, AgentId, OfferId
+from mesos_actor.protocol.message_sizes import MAX_ACCEPT_BYTES, encoded
+from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
+from mesos_actor.protocol.messages.hosts import AnswerInverseOffer, InverseOffer, InverseOffers
+from mesos_actor.protocol.messages.operations import AcknowledgeOperation, OperationUpdate
+from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Decline, Offers, OperationResult, Rescind
+from mesos_actor.protocol.messages.values import Filters, Launch, Offer, Status
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import Notice, Reason, Source, TaskState
 
 MAX_OFFERS = 100_000
 """Limit on outstanding offers; further ones are declined at once."""

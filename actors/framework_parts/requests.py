@@ -7,15 +7,18 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ...protocol.backoff import Repeats
-from ...protocol.errors import LocalError
-from ...protocol.ids import Address, AgentId, ExecutorId, Node, OperationId, address, node_of
-from ...protocol.message_sizes import encoded
-from ...protocol.messages.clients import Query
-from ...protocol.messages.containers import FileData, PullImage, ReadFile, SampleJob, WriteFile
-from ...protocol.messages.exec_sessions import ExecResult, SignalContainer
-from ...protocol.messages.jobs import SubmitJob
-from ...protocol.messages.scheduler import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.built_in_framework import no_instructions_text
+from mesos_actor.actors.framework_parts.link import LeaderLink
+from mesos_actor.protocol.backoff import Repeats
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, Node, OperationId, address, node_of
+from mesos_actor.protocol.message_sizes import encoded
+from mesos_actor.protocol.messages.clients import Query
+from mesos_actor.protocol.messages.containers import FileData, PullImage, ReadFile, SampleJob, WriteFile
+from mesos_actor.protocol.messages.exec_sessions import ExecResult, SignalContainer
+from mesos_actor.protocol.messages.jobs import SubmitJob
+from mesos_actor.protocol.messages.scheduler import (
     EditTemplates,
     Instruction,
     InstructionDone,
@@ -25,11 +28,8 @@ from ...protocol.messages.scheduler import (
     Teardown,
     ToExecutor,
 )
-from ...protocol.messages.values import Status
-from ...protocol.senders import Sender
-from ..actor import SECOND_US, Context, handles
-from ..built_in_framework import no_instructions_text
-from .link import LeaderLink
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.senders import Sender
 
 MAX_INSTRUCTIONS = 1_000
 MAX_ANSWERS_BYTES = 16 << 20

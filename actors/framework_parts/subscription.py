@@ -7,18 +7,26 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ...protocol import releases
-from ...protocol.backoff import Repeats
-from ...protocol.ids import Address, ClusterId, FrameworkId, OperationId, Role, Term, node_of
-from ...protocol.message_sizes import encoded
-from ...protocol.messages.records import SubscriptionRecord
-from ...protocol.messages.scheduler import Heartbeat, Identities, Refused, RequestDemand, Revive, Subscribe, Suppress
-from ...protocol.messages.values import Demand, FrameworkInfo, KeptRoom
-from ...protocol.senders import Sender
-from ..actor import SECOND_US, Context, handles
-from ..callback_names import provide
-from ..leader_search import LeaderSearch
-from .link import LeaderLink
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.callback_names import provide
+from mesos_actor.actors.framework_parts.link import LeaderLink
+from mesos_actor.actors.leader_search import LeaderSearch
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.backoff import Repeats
+from mesos_actor.protocol.ids import Address, ClusterId, FrameworkId, OperationId, Role, Term, node_of
+from mesos_actor.protocol.message_sizes import encoded
+from mesos_actor.protocol.messages.records import SubscriptionRecord
+from mesos_actor.protocol.messages.scheduler import (
+    Heartbeat,
+    Identities,
+    Refused,
+    RequestDemand,
+    Revive,
+    Subscribe,
+    Suppress,
+)
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, KeptRoom
+from mesos_actor.protocol.senders import Sender
 
 CHANGE_REPEAT_US = 2 * SECOND_US
 CHANGE_REPEAT_MAX_US = 60 * SECOND_US

@@ -7,12 +7,18 @@ from itertools import takewhile
 
 import msgspec
 
-from ...protocol import arrays
-from ...protocol.backoff import Backoff, Repeats
-from ...protocol.errors import LocalError
-from ...protocol.ids import Address, AgentId, ContainerId, OperationId, TaskId
-from ...protocol.message_sizes import encoded
-from ...protocol.messages.scheduler import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.framework import KnownTask
+from mesos_actor.actors.framework_parts.link import LeaderLink
+from mesos_actor.actors.framework_parts.requests import Requests
+from mesos_actor.actors.framework_parts.update_dedup import Deliveries
+from mesos_actor.protocol import arrays
+from mesos_actor.protocol.backoff import Backoff, Repeats
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, OperationId, TaskId
+from mesos_actor.protocol.message_sizes import encoded
+from mesos_actor.protocol.messages.scheduler import (
     Acknowledge,
     AcknowledgeArray,
     ArrayFinished,
@@ -22,16 +28,10 @@ from ...protocol.messages.scheduler import (
     TasksFetching,
     Update,
 )
-from ...protocol.messages.values import Launch, Status
-from ...protocol.senders import Sender
-from ...protocol.task_state import TERMINAL, Reason, TaskState
-from ...protocol.validation.task_queue import array_error
-from ..actor import SECOND_US, Context, handles
-from ..composition import timer
-from ..framework import KnownTask
-from .link import LeaderLink
-from .requests import Requests
-from .update_dedup import Deliveries
+from mesos_actor.protocol.messages.values import Launch, Status
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from mesos_actor.protocol.validation.task_queue import array_error
 
 _BREAKING = (TERMINAL - {TaskState.FINISHED}) | {TaskState.UNKNOWN}
 _ANSWERS_AFTER_END = TERMINAL | {TaskState.UNKNOWN, TaskState.UNREACHABLE}

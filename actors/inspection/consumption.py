@@ -6,18 +6,18 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from ...protocol.ids import Role
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.resources.bundle import MILLI, Resources
-from ...protocol.resources.details import REVOCABLE
-from ...protocol.resources.text import amount_text
-from ...protocol.validation.quotas import lineage
-from ..leader_state.cluster_state import ClusterState
-from ..scheduling import Meter, user_limit_text
-from .queries import Candidate, View
+from mesos_actor.actors.inspection.queries import Candidate, View
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.scheduling import Meter, user_limit_text
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.resources.bundle import MILLI, Resources
+from mesos_actor.protocol.resources.details import REVOCABLE
+from mesos_actor.protocol.resources.text import amount_text
+from mesos_actor.protocol.validation.quotas import lineage
 
 if TYPE_CHECKING:
-    from ...protocol.rows.cluster import QuotaRow
+    from mesos_actor.protocol.rows.cluster import QuotaRow
 
 
 Holding = tuple[str, Resources]

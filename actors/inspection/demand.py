@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol.ids import FrameworkId, Role
-from ...protocol.messages.values import Demand
-from ...protocol.resources.bundle import MILLI
-from ...protocol.validation.quotas import lineage
-from ..metrics.series import UNITS, Metrics, series
-from .consumption import consumed, consumption, user_limits_of
-from .queries import Candidate, View, amounts
+from mesos_actor.actors.inspection.consumption import consumed, consumption, user_limits_of
+from mesos_actor.actors.inspection.queries import Candidate, View, amounts
+from mesos_actor.actors.metrics.series import UNITS, Metrics, series
+from mesos_actor.protocol.ids import FrameworkId, Role
+from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.validation.quotas import lineage
 
 if TYPE_CHECKING:
-    from ...protocol.rows.queue import DemandRow
+    from mesos_actor.protocol.rows.queue import DemandRow
 
 MAX_SERIES = 200
 """Shapes among the metrics. The sums by resource count all."""

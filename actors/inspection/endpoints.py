@@ -19,22 +19,22 @@ from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 
-from ...protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar, qualified_name
-from ...protocol.messages.jobs import PARENT_LABEL, claimed_properties
-from ...protocol.messages.scheduler import IDENTITIES_LABEL, Identity
-from ...protocol.messages.values import NamedPort
-from ...protocol.resources.entry import MAX_ROLE_CHARS
-from ...protocol.task_state import TaskState
-from ..access.visibility import Viewer
-from ..endpoint_list import addresses_of
-from ..leader_state.cluster_state import ClusterState
-from ..leader_state.disruption_budget import copy_of, is_ready
-from ..leader_state.entries import FrameworkEntry, TaskEntry
-from ..leader_state.framework_index import ending_of
-from ..task_ports import listed_ports
+from mesos_actor.actors.access.visibility import Viewer
+from mesos_actor.actors.endpoint_list import addresses_of
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.disruption_budget import copy_of, is_ready
+from mesos_actor.actors.leader_state.entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.framework_index import ending_of
+from mesos_actor.actors.task_ports import listed_ports
+from mesos_actor.protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar, qualified_name
+from mesos_actor.protocol.messages.jobs import PARENT_LABEL, claimed_properties
+from mesos_actor.protocol.messages.scheduler import IDENTITIES_LABEL, Identity
+from mesos_actor.protocol.messages.values import NamedPort
+from mesos_actor.protocol.resources.entry import MAX_ROLE_CHARS
+from mesos_actor.protocol.task_state import TaskState
 
 if TYPE_CHECKING:
-    from ...protocol.rows import JsonObject
+    from mesos_actor.protocol.rows import JsonObject
 
     Candidate = tuple[str, Callable[[], JsonObject] | None, int]
 

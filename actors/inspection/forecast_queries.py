@@ -12,13 +12,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol.fair_bounds import is_full_for
-from ...protocol.ids import Address
-from ...protocol.messages.questions import Query, QueryResult, Refused
-from ..actor import Context
-from ..composition import timer
-from ..leader_state.term_tables import TermPart, TermTables
-from ..scheduling import Forecasts
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.scheduling import Forecasts
+from mesos_actor.protocol.fair_bounds import is_full_for
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.questions import Query, QueryResult, Refused
 
 PAUSE_US = 5_000
 """Between two portions."""

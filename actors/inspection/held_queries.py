@@ -10,13 +10,13 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.fair_bounds import is_full_for
-from ...protocol.ids import Address, FrameworkId, Node, node_of
-from ...protocol.messages.questions import CONDITIONS, MAX_HOLD_MS, Query, QueryResult, Refused
-from ..actor import Context
-from ..composition import on_event, timer
-from ..leader_state.term_tables import TermPart, TermTables
-from .forecast_queries import Answer, ForecastQueries
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.inspection.forecast_queries import Answer, ForecastQueries
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.fair_bounds import is_full_for
+from mesos_actor.protocol.ids import Address, FrameworkId, Node, node_of
+from mesos_actor.protocol.messages.questions import CONDITIONS, MAX_HOLD_MS, Query, QueryResult, Refused
 
 MAX_HELD = 10_000
 """Further queries are answered at once. A client gets half of the room that the others leave."""

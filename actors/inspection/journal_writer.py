@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ...protocol.messages.registry import AppendEvents, Committed, EventsRecord, ProposalRefused
-from ..actor import Context
-from ..composition import after_commit, after_refusal, recovers, timer
-from ..leader_state.registry_client import Operation, RegistryClient
-from ..leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.messages.registry import AppendEvents, Committed, EventsRecord, ProposalRefused
 
 MAX_BATCH = 200
 """Events in one write. This many of the largest events fit in a log entry."""

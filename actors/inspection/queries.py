@@ -20,38 +20,38 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, Role, TaskId, Term, dns_name, id_number
-from ...protocol.messages.access import AccessRule
-from ...protocol.messages.clients import MAX_PAGE, Needs, Query, QueryResult
-from ...protocol.messages.jobs import Fault, Scaling
-from ...protocol.messages.registry import AgentRecord, FrameworkRecord
-from ...protocol.messages.values import Condition
-from ...protocol.resources.bundle import MILLI, Resources, total
-from ...protocol.senders import UserBacklog
-from ...protocol.task_state import SUSPENDED, TaskState
-from ..access.visibility import Viewer
-from ..conditions import lasting
-from ..constraints import parse_constraint
-from ..leader_state.cluster_state import ClusterState
-from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..leader_state.event_journal import EventJournal
-from ..leader_state.losses import at_stake
-from ..leader_state.namesakes import find_unlisted
-from ..leader_state.offer_table import OfferTable
-from ..scheduling import Forecasts, OfferBackoff, SchedulerCore
-from ..task_summary import TaskSummary
-from ..wall_clock import WallClock
-from . import endpoints
-from .supply import HostSupply, HostWait, PossibleHosts
-from .wall_times import row_by_wall_clock
+from mesos_actor.actors.access.visibility import Viewer
+from mesos_actor.actors.conditions import lasting
+from mesos_actor.actors.constraints import parse_constraint
+from mesos_actor.actors.inspection import endpoints
+from mesos_actor.actors.inspection.supply import HostSupply, HostWait, PossibleHosts
+from mesos_actor.actors.inspection.wall_times import row_by_wall_clock
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.event_journal import EventJournal
+from mesos_actor.actors.leader_state.losses import at_stake
+from mesos_actor.actors.leader_state.namesakes import find_unlisted
+from mesos_actor.actors.leader_state.offer_table import OfferTable
+from mesos_actor.actors.scheduling import Forecasts, OfferBackoff, SchedulerCore
+from mesos_actor.actors.task_summary import TaskSummary
+from mesos_actor.actors.wall_clock import WallClock
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ClusterId, FrameworkId, MasterId, Role, TaskId, Term, dns_name, id_number
+from mesos_actor.protocol.messages.access import AccessRule
+from mesos_actor.protocol.messages.clients import MAX_PAGE, Needs, Query, QueryResult
+from mesos_actor.protocol.messages.jobs import Fault, Scaling
+from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
+from mesos_actor.protocol.messages.values import Condition
+from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
+from mesos_actor.protocol.senders import UserBacklog
+from mesos_actor.protocol.task_state import SUSPENDED, TaskState
 
 if TYPE_CHECKING:
-    from ...protocol.rows import Amounts, JsonObject
-    from ...protocol.rows.cluster import OfferRow, RoleRow, StatusRow
-    from ...protocol.rows.hosts import HostCondition, HostRow
-    from ...protocol.rows.jobs import JobRow, ScaleState
-    from ...protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows import Amounts, JsonObject
+    from mesos_actor.protocol.rows.cluster import OfferRow, RoleRow, StatusRow
+    from mesos_actor.protocol.rows.hosts import HostCondition, HostRow
+    from mesos_actor.protocol.rows.jobs import JobRow, ScaleState
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 MAX_SCAN = 10_000

@@ -13,12 +13,10 @@ from itertools import islice
 from operator import itemgetter
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from ...protocol.ids import FrameworkId, Principal, Role
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.resources.bundle import MILLI
-from ...protocol.validation.quotas import lineage
-from ..access.visibility import Viewer
-from ..scheduling import (
+from mesos_actor.actors.access.visibility import Viewer
+from mesos_actor.actors.inspection.demand import demand_rows
+from mesos_actor.actors.inspection.queries import Candidate, Sources, View, number_position
+from mesos_actor.actors.scheduling import (
     DEFAULT_WEIGHT_MILLI,
     HOPELESS,
     MILLIONTHS,
@@ -32,12 +30,14 @@ from ..scheduling import (
     Vector,
     end_of,
 )
-from .demand import demand_rows
-from .queries import Candidate, Sources, View, number_position
+from mesos_actor.protocol.ids import FrameworkId, Principal, Role
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.validation.quotas import lineage
 
 if TYPE_CHECKING:
-    from ...protocol.rows.queue import QueueRow, ShareRow, WaitReason
-    from ...protocol.rows.timeline import Bar, TimelineRow
+    from mesos_actor.protocol.rows.queue import QueueRow, ShareRow, WaitReason
+    from mesos_actor.protocol.rows.timeline import Bar, TimelineRow
 
 MAX_BARS = 64
 """For one host; the earliest are kept."""

@@ -6,18 +6,18 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ...protocol.ids import id_number
-from ...protocol.messages.operations import TransferReport, VolumeMove
-from ...protocol.messages.registry import AgentRecord
-from ...protocol.resources.bundle import Resource, Resources
-from ...protocol.resources.details import NO_DETAILS
-from ...protocol.resources.entry import json_of
-from ..leader_state.entries import AgentEntry, users_of
-from ..leader_state.move_rules import Peer, is_held, is_listed, peer_of
-from .queries import Candidate, View, amounts
+from mesos_actor.actors.inspection.queries import Candidate, View, amounts
+from mesos_actor.actors.leader_state.entries import AgentEntry, users_of
+from mesos_actor.actors.leader_state.move_rules import Peer, is_held, is_listed, peer_of
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.messages.operations import TransferReport, VolumeMove
+from mesos_actor.protocol.messages.registry import AgentRecord
+from mesos_actor.protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.resources.details import NO_DETAILS
+from mesos_actor.protocol.resources.entry import json_of
 
 if TYPE_CHECKING:
-    from ...protocol.rows import JsonObject
+    from mesos_actor.protocol.rows import JsonObject
 
 
 MAX_USERS = 100

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, NamedTuple, Protocol
 
-from ...protocol.ids import FrameworkId
-from ...protocol.messages.values import AgentInfo
-from ..metrics.series import Metrics
+from mesos_actor.actors.metrics.series import Metrics
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.values import AgentInfo
 
 
 class PossibleHosts(NamedTuple):

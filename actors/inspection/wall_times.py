@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ..wall_clock import WallClock
+from mesos_actor.actors.wall_clock import WallClock
 
 UNCONVERTED = frozenset({"elapsed_us", "maintenance_start_us", "maintenance_end_us", "next_run_us"})
 """A duration, and the times that people or schedules have named by the wall clock."""

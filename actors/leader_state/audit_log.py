@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from operator import attrgetter
 
-from ...protocol.audit import MAX_LINES, MAX_OWN_LINES, merged
-from ...protocol.messages.access import AuditLine
+from mesos_actor.protocol.audit import MAX_LINES, MAX_OWN_LINES, merged
+from mesos_actor.protocol.messages.access import AuditLine
 
 Position = tuple[int, int]
 

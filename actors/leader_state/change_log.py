@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from .entries import TaskEntry
+from mesos_actor.actors.leader_state.entries import TaskEntry
 
 Changed = TaskEntry | int | str | tuple[str, ...]
 """A task; the number of a forgotten task; an offer id; `("agent", id)`, `("framework", id)`, `("executor", agent,

@@ -17,9 +17,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from ...protocol.ids import AgentId
-from ...protocol.messages.checkpoints import HeldPart, Writer
-from ...protocol.messages.values.commands import ExpectedPart
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.checkpoints import HeldPart, Writer
+from mesos_actor.protocol.messages.values.commands import ExpectedPart
 
 
 class Holding(NamedTuple):

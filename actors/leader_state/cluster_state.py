@@ -11,11 +11,38 @@ from collections import Counter, deque
 from collections.abc import Iterable
 from typing import TypeVar
 
-from ...protocol import releases
-from ...protocol.access import Access
-from ...protocol.decoded_size import decoded_bytes
-from ...protocol.fair_bounds import evicted
-from ...protocol.ids import (
+from mesos_actor.actors.composition import Composition
+from mesos_actor.actors.leader_state.audit_log import AuditLog
+from mesos_actor.actors.leader_state.change_log import ChangeLog
+from mesos_actor.actors.leader_state.entries import (
+    ENTRY_BYTES,
+    AgentEntry,
+    ExecutorEntry,
+    FrameworkEntry,
+    PrincipalUsage,
+    Refusal,
+    TaskEntry,
+    past_bytes,
+    refusal_bytes,
+    update_bytes,
+)
+from mesos_actor.actors.leader_state.framework_index import FrameworkIndex
+from mesos_actor.actors.leader_state.host_kinds import HostKinds
+from mesos_actor.actors.leader_state.key_table import KeyTable
+from mesos_actor.actors.leader_state.master_process import MasterProcess
+from mesos_actor.actors.leader_state.secret_store import SecretStore
+from mesos_actor.actors.leader_state.slow_hosts import HostSpeeds
+from mesos_actor.actors.leader_state.suspects import Suspect
+from mesos_actor.actors.leader_state.time_limits import TimeLimitTable, withheld_constraints
+from mesos_actor.actors.scheduling import HostSpec, Preferences, SchedulerCore
+from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.actors.task_history import note
+from mesos_actor.actors.task_ports import port_owner
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.decoded_size import decoded_bytes
+from mesos_actor.protocol.fair_bounds import evicted
+from mesos_actor.protocol.ids import (
     Address,
     AgentId,
     ExecutorId,
@@ -30,13 +57,13 @@ from ...protocol.ids import (
     is_sidecar,
     node_of,
 )
-from ...protocol.labels import labels_error
-from ...protocol.messages.base import Message
-from ...protocol.messages.bounds import MAX_FEW
-from ...protocol.messages.clients import Instruct
-from ...protocol.messages.health import DISK_HANGS, LAUNCHER, OBSTACLES
-from ...protocol.messages.hosts import HOST_STOPS, MachineId, Maintenance
-from ...protocol.messages.jobs import (
+from mesos_actor.protocol.labels import labels_error
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.clients import Instruct
+from mesos_actor.protocol.messages.health import DISK_HANGS, LAUNCHER, OBSTACLES
+from mesos_actor.protocol.messages.hosts import HOST_STOPS, MachineId, Maintenance
+from mesos_actor.protocol.messages.jobs import (
     PARENT_LABEL,
     PLAIN_FRAMEWORK,
     WORKERS_LABEL,
@@ -44,42 +71,15 @@ from ...protocol.messages.jobs import (
     claimed_properties,
     is_batch,
 )
-from ...protocol.messages.quotas import Quota
-from ...protocol.messages.registry import AgentRecord, FrameworkRecord, GoneAgentsRecord
-from ...protocol.messages.scheduler import Subscribe
-from ...protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
-from ...protocol.ownership import TRUSTED
-from ...protocol.priorities import EXCLUSIVE_LABEL, REVOCABLE_LABEL, min_tasks_of, nice_of, priority_of
-from ...protocol.resources.bundle import Resources, total
-from ...protocol.task_state import TERMINAL, Reason, TaskState
-from ...protocol.validation.hosts import canonical, machine_ids
-from ..composition import Composition
-from ..scheduling import HostSpec, Preferences, SchedulerCore
-from ..settings import MasterSettings
-from ..task_history import note
-from ..task_ports import port_owner
-from .audit_log import AuditLog
-from .change_log import ChangeLog
-from .entries import (
-    ENTRY_BYTES,
-    AgentEntry,
-    ExecutorEntry,
-    FrameworkEntry,
-    PrincipalUsage,
-    Refusal,
-    TaskEntry,
-    past_bytes,
-    refusal_bytes,
-    update_bytes,
-)
-from .framework_index import FrameworkIndex
-from .host_kinds import HostKinds
-from .key_table import KeyTable
-from .master_process import MasterProcess
-from .secret_store import SecretStore
-from .slow_hosts import HostSpeeds
-from .suspects import Suspect
-from .time_limits import TimeLimitTable, withheld_constraints
+from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord, GoneAgentsRecord
+from mesos_actor.protocol.messages.scheduler import Subscribe
+from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.priorities import EXCLUSIVE_LABEL, REVOCABLE_LABEL, min_tasks_of, nice_of, priority_of
+from mesos_actor.protocol.resources.bundle import Resources, total
+from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from mesos_actor.protocol.validation.hosts import canonical, machine_ids
 
 MAX_AWAITED = 10_000
 """Limit on awaited tasks per client, which could invent task ids. The oldest is evicted; its framework learns its state

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from ...protocol.decoded_size import decoded_bytes
-from ...protocol.ids import FrameworkId, Role, node_of
-from ...protocol.messages.jobs import is_batch
-from ...protocol.resources.bundle import Resources, total
-from .cluster_state import ClusterState
-from .entries import AgentEntry, FrameworkEntry, update_bytes
-from .offer_table import OfferTable
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, update_bytes
+from mesos_actor.actors.leader_state.offer_table import OfferTable
+from mesos_actor.protocol.decoded_size import decoded_bytes
+from mesos_actor.protocol.ids import FrameworkId, Role, node_of
+from mesos_actor.protocol.messages.jobs import is_batch
+from mesos_actor.protocol.resources.bundle import Resources, total
 
 
 def contradictions(cluster: ClusterState, offers: OfferTable) -> list[str]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from ...protocol.ids import AgentId, TaskId, is_sidecar
-from ...protocol.labels import MINIMUM_LABEL, number_in
-from ...protocol.task_state import TaskState
-from .cluster_state import ClusterState
-from .entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import FrameworkEntry, TaskEntry
+from mesos_actor.protocol.ids import AgentId, TaskId, is_sidecar
+from mesos_actor.protocol.labels import MINIMUM_LABEL, number_in
+from mesos_actor.protocol.task_state import TaskState
 
 
 def is_ready(cluster: ClusterState, task: TaskEntry) -> bool:

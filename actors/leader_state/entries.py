@@ -12,10 +12,16 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.access import Access
-from ...protocol.decoded_size import OBJECT_BYTES, decoded_bytes
-from ...protocol.errors import LocalError
-from ...protocol.ids import (
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.leader_state.key_table import KeyTable
+from mesos_actor.actors.reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
+from mesos_actor.actors.scheduling import Fit, HostSpec, Peers, Request, fit
+from mesos_actor.actors.task_history import Change, NamedChange, brief, with_killer
+from mesos_actor.actors.task_summary import TaskSummary
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.decoded_size import OBJECT_BYTES, decoded_bytes
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import (
     Address,
     AgentId,
     ContainerId,
@@ -28,14 +34,14 @@ from ...protocol.ids import (
     Term,
     UpdateId,
 )
-from ...protocol.messages.agents import RunTasks, SlowStart, UpdateAccess
-from ...protocol.messages.base import Message
-from ...protocol.messages.hosts import EVERY_HOST, Cordon, Drain
-from ...protocol.messages.jobs import Progress, StoredJob
-from ...protocol.messages.operations import VolumeMove
-from ...protocol.messages.registry import FrameworkRecord
-from ...protocol.messages.scheduler import Identities
-from ...protocol.messages.values import (
+from mesos_actor.protocol.messages.agents import RunTasks, SlowStart, UpdateAccess
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.hosts import EVERY_HOST, Cordon, Drain
+from mesos_actor.protocol.messages.jobs import Progress, StoredJob
+from mesos_actor.protocol.messages.operations import VolumeMove
+from mesos_actor.protocol.messages.registry import FrameworkRecord
+from mesos_actor.protocol.messages.scheduler import Identities
+from mesos_actor.protocol.messages.values import (
     AgentInfo,
     Condition,
     Demand,
@@ -48,18 +54,12 @@ from ...protocol.messages.values import (
     Unavailability,
     VolumeMount,
 )
-from ...protocol.ownership import may_act_for
-from ...protocol.releases import FIRST_ROLLING
-from ...protocol.resources.bundle import Resource, Resources
-from ...protocol.resources.ranges import Ranges, canonical, subtract, union
-from ...protocol.task_state import TERMINAL, TaskState
-from ...protocol.validation.network import MAX_PORT
-from ..actor import Context
-from ..reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
-from ..scheduling import Fit, HostSpec, Peers, Request, fit
-from ..task_history import Change, NamedChange, brief, with_killer
-from ..task_summary import TaskSummary
-from .key_table import KeyTable
+from mesos_actor.protocol.ownership import may_act_for
+from mesos_actor.protocol.releases import FIRST_ROLLING
+from mesos_actor.protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.resources.ranges import Ranges, canonical, subtract, union
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.protocol.validation.network import MAX_PORT
 
 ENTRY_BYTES = 1_000
 """The memory of a plain task or a refused launch."""

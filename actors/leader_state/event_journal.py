@@ -9,15 +9,15 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from ...protocol.ids import AgentId, FrameworkId, Term, id_number
-from ...protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF, ClusterEvent, newest_events
-from ...protocol.messages.registry import FrameworkRecord
-from ...protocol.task_state import TERMINAL, TaskState, state_of_outcome
-from ...protocol.validation.task_queue import is_queue_drop
-from ..actor import Context
-from .cluster_state import ClusterState
-from .entries import AgentEntry, TaskEntry
-from .timers import Timers
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import AgentEntry, TaskEntry
+from mesos_actor.actors.leader_state.timers import Timers
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Term, id_number
+from mesos_actor.protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF, ClusterEvent, newest_events
+from mesos_actor.protocol.messages.registry import FrameworkRecord
+from mesos_actor.protocol.task_state import TERMINAL, TaskState, state_of_outcome
+from mesos_actor.protocol.validation.task_queue import is_queue_drop
 
 MAX_CHARS = 300
 """Longer causes and task ids are truncated."""

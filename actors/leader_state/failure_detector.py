@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from itertools import islice
 
-from ...protocol.ids import AgentId
+from mesos_actor.protocol.ids import AgentId
 
 SLICES = 10
 """Ticks in one ping interval."""

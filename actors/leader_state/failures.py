@@ -17,12 +17,12 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from ...protocol.ids import FrameworkId
-from ...protocol.messages.base import Message
-from ...protocol.messages.registry import FrameworkRecord
-from ...protocol.passed_variables import SECRET_LABEL
-from ...protocol.validation.workdirs import WORKDIRS_LABEL
-from ..actor import SECOND_US
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.registry import FrameworkRecord
+from mesos_actor.protocol.passed_variables import SECRET_LABEL
+from mesos_actor.protocol.validation.workdirs import WORKDIRS_LABEL
 
 REPEAT_US = 7_200 * SECOND_US
 """A failure within this time of the previous one is a repetition. The rarest timers fire more often."""

@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from heapq import merge
 from itertools import groupby
 
-from ...protocol.ids import FrameworkId, dns_name, id_number, qualified_name
-from ...protocol.messages.registry import FrameworkRecord
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.passed_variables import SECRET_LABEL
+from mesos_actor.protocol.ids import FrameworkId, dns_name, id_number, qualified_name
+from mesos_actor.protocol.messages.registry import FrameworkRecord
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.passed_variables import SECRET_LABEL
 
 Key = tuple[str, str]
 End = tuple[int, FrameworkId]

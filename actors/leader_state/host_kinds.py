@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from itertools import islice, zip_longest
 
-from ...protocol.ids import AgentId
-from ...protocol.messages.values import AgentInfo
-from ...protocol.resources.bundle import Attributes, Resources
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.values import AgentInfo
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
 Kind = tuple[Resources, Attributes]
 """Hosts of one kind have the same resources and attributes."""

@@ -9,13 +9,13 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ...protocol.ids import Principal, Term
-from ...protocol.job_keys import account_of, key_principal
-from ...protocol.keys import key_id
-from ...protocol.messages.access import HttpSecret, PublishedKeys
-from ...protocol.messages.agents import UpdateKeys
-from ...protocol.messages.registry import HttpSecretRecord, InvitationRecord, KeyRecord
-from ...protocol.ownership import AGENT_PRINCIPAL, BANNED, TRUSTED
+from mesos_actor.protocol.ids import Principal, Term
+from mesos_actor.protocol.job_keys import account_of, key_principal
+from mesos_actor.protocol.keys import key_id
+from mesos_actor.protocol.messages.access import HttpSecret, PublishedKeys
+from mesos_actor.protocol.messages.agents import UpdateKeys
+from mesos_actor.protocol.messages.registry import HttpSecretRecord, InvitationRecord, KeyRecord
+from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, BANNED, TRUSTED
 
 
 class KeyFiles(NamedTuple):

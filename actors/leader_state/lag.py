@@ -7,7 +7,7 @@ the work of a restart to the backlog. So a timeout starts again when the leader 
 
 from __future__ import annotations
 
-from ..actor import SECOND_US, Context
+from mesos_actor.actors.actor import SECOND_US, Context
 
 BEHIND_US = SECOND_US
 """A leader is behind if messages wait for this long, or if a timer comes this late."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from ...protocol.messages.hosts import ALL_VOLUMES, RESULTS
-from ...protocol.messages.registry import AgentRecord
-from .entries import AgentEntry
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.protocol.messages.hosts import ALL_VOLUMES, RESULTS
+from mesos_actor.protocol.messages.registry import AgentRecord
 
 
 def volumes_at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str]) -> dict[str, str]:

@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import msgspec
 
-from .failures import LeaderFailures
-from .key_table import KeyFiles
-from .secret_store import ClusterKeys
+from mesos_actor.actors.leader_state.failures import LeaderFailures
+from mesos_actor.actors.leader_state.key_table import KeyFiles
+from mesos_actor.actors.leader_state.secret_store import ClusterKeys
 
 
 class MasterProcess(msgspec.Struct, frozen=True, kw_only=True):

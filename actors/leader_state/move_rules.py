@@ -21,8 +21,8 @@ import enum
 
 from msgspec.structs import replace
 
-from ...protocol.messages.operations import MovePhase, VolumeMove
-from .cluster_state import ClusterState
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.protocol.messages.operations import MovePhase, VolumeMove
 
 
 class Peer(enum.Enum):

@@ -7,11 +7,11 @@ when it is admitted (raft/registry_state.py).
 
 from __future__ import annotations
 
-from ...protocol.ids import AgentId, host_of
-from ...protocol.messages.registry import AgentRecord
-from .cluster_state import ClusterState
-from .entries import AgentEntry
-from .losses import at_stake
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.leader_state.losses import at_stake
+from mesos_actor.protocol.ids import AgentId, host_of
+from mesos_actor.protocol.messages.registry import AgentRecord
 
 
 def find_superseded(cluster: ClusterState) -> dict[AgentId, AgentEntry | AgentRecord]:

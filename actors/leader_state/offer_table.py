@@ -12,12 +12,12 @@ from itertools import islice, takewhile
 
 import msgspec
 
-from ...protocol.ids import AgentId, ExecutorId, FrameworkId, MasterId, OfferId, offer_id
-from ...protocol.messages.values import AgentInfo, Offer, Unavailability
-from ...protocol.resources.bundle import Resources
-from ...protocol.validation.task_queue import MAX_QUEUED
-from ..scheduling import Allocation
-from .change_log import ChangeLog
+from mesos_actor.actors.leader_state.change_log import ChangeLog
+from mesos_actor.actors.scheduling import Allocation
+from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, MasterId, OfferId, offer_id
+from mesos_actor.protocol.messages.values import AgentInfo, Offer, Unavailability
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.validation.task_queue import MAX_QUEUED
 
 MAX_VOIDED = 10_000
 """Rescinded offers remembered with their reason, so that a late accept is told why; the oldest is forgotten."""

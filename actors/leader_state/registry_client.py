@@ -12,9 +12,14 @@ from itertools import takewhile
 
 import msgspec
 
-from ...protocol.ids import Address, AgentId, FrameworkId, Node, OperationId, Principal, local, node_of
-from ...protocol.messages.base import Message
-from ...protocol.messages.registry import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import after_commit, timer
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.metrics.series import Histogram
+from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, Node, OperationId, Principal, local, node_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.registry import (
     AgentRecord,
     AppendAudit,
     CollectRecords,
@@ -29,14 +34,9 @@ from ...protocol.messages.registry import (
     RemoveFramework,
     read_key,
 )
-from ...protocol.messages.scheduler import OperationResult, Subscribe, Teardown
-from ...protocol.ownership import LOCAL, TRUSTED
-from ...protocol.senders import Sender
-from ..actor import SECOND_US, Context, handles
-from ..composition import after_commit, timer
-from ..metrics.series import Histogram
-from ..settings import MasterSettings
-from .term_tables import TermPart, TermTables
+from mesos_actor.protocol.messages.scheduler import OperationResult, Subscribe, Teardown
+from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from mesos_actor.protocol.senders import Sender
 
 MAX_REQUESTS = 16
 """Limit on requests waiting for one operation. Beyond it the oldest is dropped, and its sender retries. Teardowns go

@@ -5,11 +5,11 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Sequence
 
-from ...protocol.ids import Principal
-from ...protocol.messages.access import SecretValue
-from ...protocol.messages.registry import SecretRecord
-from ...protocol.ownership import may_act_for
-from ...protocol.passed_variables import PREFIX
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.access import SecretValue
+from mesos_actor.protocol.messages.registry import SecretRecord
+from mesos_actor.protocol.ownership import may_act_for
+from mesos_actor.protocol.passed_variables import PREFIX
 
 ClusterKeys = Callable[[], Sequence[bytes]]
 """Returns the valid keys for secrets, the current one first; none in a cluster without keys."""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from ...protocol.ids import AgentId
-from ...protocol.messages.health import SLOW_HANDLER_US, SLOW_SYNC_US
-from ...protocol.messages.raft import Timings
-from ...protocol.slowness import find_slow
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.health import SLOW_HANDLER_US, SLOW_SYNC_US
+from mesos_actor.protocol.messages.raft import Timings
+from mesos_actor.protocol.slowness import find_slow
 
 
 class SlowHosts:

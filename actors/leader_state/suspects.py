@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import NamedTuple
 
-from ...protocol.ids import AgentId, FrameworkId
-from ...protocol.ownership import TRUSTED
-from ...protocol.task_state import Reason, TaskState
-from ..actor import SECOND_US
-from .entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.leader_state.entries import FrameworkEntry, TaskEntry
+from mesos_actor.protocol.ids import AgentId, FrameworkId
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 QUICK_US = 30 * SECOND_US
 """A task that fails later than this after its launch has had a working host."""

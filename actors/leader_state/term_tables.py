@@ -6,22 +6,22 @@ from collections import defaultdict
 
 import msgspec
 
-from ...protocol.ids import Address, ClusterId, MasterId, OperationId, Term
-from ...protocol.messages.base import Message
-from ...protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
-from ...protocol.ownership import TRUSTED
-from ..actor import Context
-from ..composition import Composition, Extensions
-from ..scheduling import OfferBackoff, SchedulerCore
-from ..settings import MasterSettings
-from .change_log import ChangeLog
-from .cluster_state import ClusterState
-from .event_journal import EventJournal
-from .failure_detector import FailureDetector
-from .lag import Lag
-from .master_process import MasterProcess
-from .offer_table import OfferTable
-from .timers import Timers
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.composition import Composition, Extensions
+from mesos_actor.actors.leader_state.change_log import ChangeLog
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.event_journal import EventJournal
+from mesos_actor.actors.leader_state.failure_detector import FailureDetector
+from mesos_actor.actors.leader_state.lag import Lag
+from mesos_actor.actors.leader_state.master_process import MasterProcess
+from mesos_actor.actors.leader_state.offer_table import OfferTable
+from mesos_actor.actors.leader_state.timers import Timers
+from mesos_actor.actors.scheduling import OfferBackoff, SchedulerCore
+from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.protocol.ids import Address, ClusterId, MasterId, OperationId, Term
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
+from mesos_actor.protocol.ownership import TRUSTED
 
 
 class Replies:

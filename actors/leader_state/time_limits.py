@@ -21,15 +21,22 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol.ids import AgentId, FrameworkId, Role, is_sidecar
-from ...protocol.messages.clients import Needs
-from ...protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit
-from ...protocol.messages.values import AgentInfo, Demand, Offer, Task
-from ...protocol.validation.quotas import lineage
-from ...protocol.validation.time_limits import FREE_GRACE_MS, TaskSize, exceeds, excess_text, shortest, task_size
-from ..constraints import Constraint, parse_constraint
-from ..scheduling import MatchingHosts, Peers, Request
-from .entries import AgentEntry, FrameworkEntry, TimeVerdict
+from mesos_actor.actors.constraints import Constraint, parse_constraint
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TimeVerdict
+from mesos_actor.actors.scheduling import MatchingHosts, Peers, Request
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, is_sidecar
+from mesos_actor.protocol.messages.clients import Needs
+from mesos_actor.protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit
+from mesos_actor.protocol.messages.values import AgentInfo, Demand, Offer, Task
+from mesos_actor.protocol.validation.quotas import lineage
+from mesos_actor.protocol.validation.time_limits import (
+    FREE_GRACE_MS,
+    TaskSize,
+    exceeds,
+    excess_text,
+    shortest,
+    task_size,
+)
 
 MAX_COMPARED = 5_000
 """After so many comparisons with hosts for one message, its verdicts are postponed to the next batch run."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..actor import Context
+from mesos_actor.actors.actor import Context
 
 
 class Timers:

@@ -13,10 +13,19 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Role
-from ...protocol.messages.operations import ResourceState
-from ...protocol.messages.scheduler import Refused
-from ...protocol.messages.watching import (
+from mesos_actor.actors.access.visibility import for_client
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.actors.inspection.queries import agent_state
+from mesos_actor.actors.leader_state.change_log import Changed
+from mesos_actor.actors.leader_state.entries import TaskEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.operators import Operators
+from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Role
+from mesos_actor.protocol.messages.operations import ResourceState
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.messages.watching import (
     AgentRow,
     Changes,
     ExecutorRow,
@@ -27,18 +36,9 @@ from ...protocol.messages.watching import (
     TaskRow,
     Watch,
 )
-from ...protocol.ownership import TRUSTED
-from ...protocol.senders import Sender
-from ...protocol.task_state import TaskState
-from ..access.visibility import for_client
-from ..actor import SECOND_US, Context, handles
-from ..composition import timer
-from ..conditions import Conditions
-from ..inspection.queries import agent_state
-from ..leader_state.change_log import Changed
-from ..leader_state.entries import TaskEntry
-from ..leader_state.term_tables import TermPart, TermTables
-from .operators import Operators
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TaskState
 
 MAX_ROWS = 400
 """Rows of one message: about a millisecond's work."""

@@ -13,9 +13,16 @@ from itertools import chain
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import AgentId, FrameworkId, TaskId, id_number
-from ...protocol.messages.checkpoints import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.inspection.queries import Candidate, View
+from mesos_actor.actors.leader_state.checkpoint_rules import Holding, choose_sources, find_missing, may_inherit, newest
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.problems.checkpoints import lacks_host_for_checkpoints
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId, id_number
+from mesos_actor.protocol.messages.checkpoints import (
     LIVE,
     CheckpointReport,
     CheckpointSteps,
@@ -27,18 +34,11 @@ from ...protocol.messages.checkpoints import (
     Writer,
     key_of,
 )
-from ...protocol.messages.operations import TransferReport
-from ...protocol.messages.values.commands import Checkpoint
-from ...protocol.releases import Release
-from ...protocol.resources.bundle import MIB
-from ...protocol.senders import Sender
-from ..actor import SECOND_US, Context, handles
-from ..composition import timer
-from ..inspection.queries import Candidate, View
-from ..leader_state.checkpoint_rules import Holding, choose_sources, find_missing, may_inherit, newest
-from ..leader_state.entries import AgentEntry
-from ..leader_state.term_tables import TermPart, TermTables
-from ..problems.checkpoints import lacks_host_for_checkpoints
+from mesos_actor.protocol.messages.operations import TransferReport
+from mesos_actor.protocol.messages.values.commands import Checkpoint
+from mesos_actor.protocol.releases import Release
+from mesos_actor.protocol.resources.bundle import MIB
+from mesos_actor.protocol.senders import Sender
 
 TIMER = "checkpoints"
 PASS_US = 100_000

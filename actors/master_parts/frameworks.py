@@ -11,12 +11,25 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from ...protocol.access import DEFAULT_ROLE, names_no_role, own_role
-from ...protocol.ids import Address, FrameworkId, Node, Principal, Role, node_of
-from ...protocol.messages.agents import ShutdownFramework
-from ...protocol.messages.bounds import MAX_OUTCOME_BYTES
-from ...protocol.messages.jobs import KIND_LABEL, PARENT_LABEL, is_batch
-from ...protocol.messages.registry import (
+from mesos_actor.actors.access.principal_limits import items_error
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.failures import suspended_record
+from mesos_actor.actors.leader_state.registry_client import Operation, PendingRequest, RegistryClient, request_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.membership.restores import Restores
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.operators import Operators
+from mesos_actor.actors.master_parts.portions import TIMED_OUT, PortionedWork, Portions
+from mesos_actor.actors.master_parts.reconciliation import Reconciling
+from mesos_actor.actors.master_parts.sessions import Sessions
+from mesos_actor.protocol.access import DEFAULT_ROLE, names_no_role, own_role
+from mesos_actor.protocol.ids import Address, FrameworkId, Node, Principal, Role, node_of
+from mesos_actor.protocol.messages.agents import ShutdownFramework
+from mesos_actor.protocol.messages.bounds import MAX_OUTCOME_BYTES
+from mesos_actor.protocol.messages.jobs import KIND_LABEL, PARENT_LABEL, is_batch
+from mesos_actor.protocol.messages.registry import (
     AdmitFramework,
     Committed,
     CreateJob,
@@ -25,7 +38,7 @@ from ...protocol.messages.registry import (
     RemoveFramework,
     UpdateFramework,
 )
-from ...protocol.messages.scheduler import (
+from mesos_actor.protocol.messages.scheduler import (
     EXPIRED,
     OperationResult,
     Refused,
@@ -34,24 +47,11 @@ from ...protocol.messages.scheduler import (
     Teardown,
     Unsubscribe,
 )
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.ownership import TRUSTED, id_token, may_act_for
-from ...protocol.senders import Sender
-from ...protocol.task_state import TERMINAL, Reason, TaskState
-from ...protocol.validation import rules as validation
-from ..access.principal_limits import items_error
-from ..actor import SECOND_US, Context, handles
-from ..composition import after_commit, after_refusal, recovers, timer
-from ..leader_state.entries import FrameworkEntry
-from ..leader_state.failures import suspended_record
-from ..leader_state.registry_client import Operation, PendingRequest, RegistryClient, request_of
-from ..leader_state.term_tables import TermPart, TermTables
-from .membership.restores import Restores
-from .offers import Offers
-from .operators import Operators
-from .portions import TIMED_OUT, PortionedWork, Portions
-from .reconciliation import Reconciling
-from .sessions import Sessions
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.ownership import TRUSTED, id_token, may_act_for
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from mesos_actor.protocol.validation import rules as validation
 
 RECORD_AFTER_US = 10 * SECOND_US
 """Delay before a failover deadline is persisted: most frameworks find a new leader sooner, and cost no write."""

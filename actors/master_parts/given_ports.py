@@ -21,22 +21,22 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...protocol.ids import AgentId, FrameworkId, TaskId
-from ...protocol.messages.agents import AskEndpoints, AskKnownPorts, KnownPorts, ServiceEndpoints
-from ...protocol.messages.registry import Committed, GivenPortsRecord, ProposalRefused, SetGivenPorts
-from ...protocol.messages.scheduler import Identities
-from ...protocol.resources import ranges
-from ...protocol.senders import Sender
-from ..access.visibility import Viewer
-from ..actor import SECOND_US, Context, handles
-from ..composition import after_commit, after_refusal, on_event, recovers, timer
-from ..endpoint_list import Endpoint
-from ..inspection import endpoints
-from ..leader_state.entries import AgentEntry, FrameworkEntry
-from ..leader_state.registry_client import Operation, RegistryClient
-from ..leader_state.term_tables import TermPart, TermTables
-from ..task_ports import port_owner
-from .offers import Offers
+from mesos_actor.actors.access.visibility import Viewer
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import after_commit, after_refusal, on_event, recovers, timer
+from mesos_actor.actors.endpoint_list import Endpoint
+from mesos_actor.actors.inspection import endpoints
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.task_ports import port_owner
+from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId
+from mesos_actor.protocol.messages.agents import AskEndpoints, AskKnownPorts, KnownPorts, ServiceEndpoints
+from mesos_actor.protocol.messages.registry import Committed, GivenPortsRecord, ProposalRefused, SetGivenPorts
+from mesos_actor.protocol.messages.scheduler import Identities
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.senders import Sender
 
 ROUND_US = 5 * SECOND_US
 """A port is freed a round after the last answer without it, which gives a proxy time to read its new file."""

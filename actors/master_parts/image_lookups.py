@@ -13,24 +13,24 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.access import AGENT_USER
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, Role
-from ...protocol.messages.access import SecretValue
-from ...protocol.messages.agents import LookUpImage
-from ...protocol.messages.clients import ResolveImage
-from ...protocol.messages.containers import FetchState, ImageLookedUp, PullImage
-from ...protocol.messages.scheduler import OperationResult
-from ...protocol.messages.values import ContainerSpec, Demand
-from ...protocol.resources.bundle import Resources
-from ...protocol.senders import Sender
-from ...protocol.validation.container import container_error
-from ...protocol.validation.image_reference import is_digest, is_in_sandbox, is_movable, parse_image_reference
-from ...protocol.validation.mounts import MAX_DATA_PATHS
-from ..actor import SECOND_US, Context, handles
-from ..leader_state.entries import AgentEntry, FrameworkEntry
-from ..leader_state.term_tables import TermPart, TermTables
-from ..scheduling import Request
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.scheduling import Request
+from mesos_actor.protocol.access import AGENT_USER
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, Role
+from mesos_actor.protocol.messages.access import SecretValue
+from mesos_actor.protocol.messages.agents import LookUpImage
+from mesos_actor.protocol.messages.clients import ResolveImage
+from mesos_actor.protocol.messages.containers import FetchState, ImageLookedUp, PullImage
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.messages.values import ContainerSpec, Demand
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.container import container_error
+from mesos_actor.protocol.validation.image_reference import is_digest, is_in_sandbox, is_movable, parse_image_reference
+from mesos_actor.protocol.validation.mounts import MAX_DATA_PATHS
 
 MAX_LOOKUPS = 1_000
 ANY_TASK = Resources.parse("cpus:0.001")

@@ -11,22 +11,22 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.access import Access
-from ...protocol.durations import MAX_DURATION_MS
-from ...protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, TaskId, id_number
-from ...protocol.messages.agents import KillTaken, KillTask
-from ...protocol.messages.clients import KillByOperator
-from ...protocol.messages.scheduler import WARN_FIRST, Kill, OperationResult, Refused, SetTimeLimits, Update
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.ownership import PREEMPTION
-from ...protocol.senders import Sender
-from ...protocol.task_state import TERMINAL, TaskState
-from ..actor import Context, handles
-from ..composition import timer
-from ..leader_state.cluster_state import MAX_KILLS
-from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..leader_state.term_tables import TermPart, TermTables
-from .reconciliation import explicit
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.cluster_state import MAX_KILLS
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.reconciliation import explicit
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.durations import MAX_DURATION_MS
+from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, TaskId, id_number
+from mesos_actor.protocol.messages.agents import KillTaken, KillTask
+from mesos_actor.protocol.messages.clients import KillByOperator
+from mesos_actor.protocol.messages.scheduler import WARN_FIRST, Kill, OperationResult, Refused, SetTimeLimits, Update
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.ownership import PREEMPTION
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
 MAX_ORDERS = 1_000
 """Limit on pending orders; further ones are refused. A client gets half of what others leave."""

@@ -17,40 +17,40 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol import releases
-from ...protocol.access import command_of
-from ...protocol.arrays import indexes_in, instance, queued_ids
-from ...protocol.environment import is_offered_pmi
-from ...protocol.ids import AgentId, ExecutorId, Role, TaskId, id_error
-from ...protocol.messages.access import SecretValue
-from ...protocol.messages.agents import RunTasks
-from ...protocol.messages.bounds import MAX_GANG_TASKS
-from ...protocol.messages.health import ENGINE, FIREWALL
-from ...protocol.messages.history import LaunchOrigin
-from ...protocol.messages.jobs import claimed_properties
-from ...protocol.messages.scheduler import Accept, OperationResult, Update
-from ...protocol.messages.values import ExecutorInfo, Launch, Status, Task
-from ...protocol.resources import ranges
-from ...protocol.resources.bundle import Remainder, Resources, total
-from ...protocol.resources.operations import ResourceOperation
-from ...protocol.senders import Sender
-from ...protocol.task_state import TERMINAL, Notice, Reason, Source, TaskState
-from ...protocol.validation import rules as validation
-from ...protocol.validation.container import runs_in_engine
-from ...protocol.validation.network import BRIDGE
-from ...protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
-from ...protocol.validation.task_queue import DROP_REASON, array_error, queue_error, whole_queues
-from ..access.job_keys import JobKeys
-from ..actor import Context, Send, handles
-from ..leader_state.entries import AgentEntry, ExecutorEntry, FrameworkEntry, Refusal, TaskEntry
-from ..leader_state.offer_table import offers_error
-from ..leader_state.term_tables import TermPart, TermTables
-from ..leader_state.time_limits import HostLimits
-from ..scheduling import Allocation
-from .offers import Offers
-from .reconciliation import known
-from .resource_operations import ResourceOperations, shared_volumes_error
-from .sessions import PartialLaunch, Sessions
+from mesos_actor.actors.access.job_keys import JobKeys
+from mesos_actor.actors.actor import Context, Send, handles
+from mesos_actor.actors.leader_state.entries import AgentEntry, ExecutorEntry, FrameworkEntry, Refusal, TaskEntry
+from mesos_actor.actors.leader_state.offer_table import offers_error
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.leader_state.time_limits import HostLimits
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.reconciliation import known
+from mesos_actor.actors.master_parts.resource_operations import ResourceOperations, shared_volumes_error
+from mesos_actor.actors.master_parts.sessions import PartialLaunch, Sessions
+from mesos_actor.actors.scheduling import Allocation
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.access import command_of
+from mesos_actor.protocol.arrays import indexes_in, instance, queued_ids
+from mesos_actor.protocol.environment import is_offered_pmi
+from mesos_actor.protocol.ids import AgentId, ExecutorId, Role, TaskId, id_error
+from mesos_actor.protocol.messages.access import SecretValue
+from mesos_actor.protocol.messages.agents import RunTasks
+from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
+from mesos_actor.protocol.messages.health import ENGINE, FIREWALL
+from mesos_actor.protocol.messages.history import LaunchOrigin
+from mesos_actor.protocol.messages.jobs import claimed_properties
+from mesos_actor.protocol.messages.scheduler import Accept, OperationResult, Update
+from mesos_actor.protocol.messages.values import ExecutorInfo, Launch, Status, Task
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Remainder, Resources, total
+from mesos_actor.protocol.resources.operations import ResourceOperation
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TERMINAL, Notice, Reason, Source, TaskState
+from mesos_actor.protocol.validation import rules as validation
+from mesos_actor.protocol.validation.container import runs_in_engine
+from mesos_actor.protocol.validation.network import BRIDGE
+from mesos_actor.protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
+from mesos_actor.protocol.validation.task_queue import DROP_REASON, array_error, queue_error, whole_queues
 
 TASKS_PER_TURN = 250
 """Tasks of one accept that are validated and launched in one turn."""

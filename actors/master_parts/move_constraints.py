@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import is_sidecar
-from ...protocol.resources.bundle import Resource
-from ..constraints import Site, check_move_target
-from ..leader_state.cluster_state import ClusterState
-from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from .move_rooms import find_owner, find_possible_owners
+from mesos_actor.actors.constraints import Site, check_move_target
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.move_rooms import find_owner, find_possible_owners
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import is_sidecar
+from mesos_actor.protocol.resources.bundle import Resource
 
 
 def check_constraints(cluster: ClusterState, target: AgentEntry, volume: Resource, tasks: Sequence[TaskEntry]) -> None:

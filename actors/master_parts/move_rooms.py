@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import FrameworkId, choose_owner, dns_name, possible_owners
-from ...protocol.messages.jobs import Progress, is_batch
-from ...protocol.messages.operations import MovedRoom, VolumeMove
-from ...protocol.resources import ranges
-from ...protocol.resources.bundle import Resource, Resources, port_resources, total
-from ..leader_state.cluster_state import ClusterState
-from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..task_ports import port_owner
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.task_ports import port_owner
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId, choose_owner, dns_name, possible_owners
+from mesos_actor.protocol.messages.jobs import Progress, is_batch
+from mesos_actor.protocol.messages.operations import MovedRoom, VolumeMove
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resource, Resources, port_resources, total
 
 
 def rooms_of(cluster: ClusterState, tasks: Iterable[TaskEntry], fixed_ports: ranges.Ranges) -> tuple[MovedRoom, ...]:

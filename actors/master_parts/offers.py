@@ -12,28 +12,28 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from ...protocol.access import own_role
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, FrameworkId, OfferId, Principal, Role
-from ...protocol.messages import scheduler
-from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_FEW, MAX_STATED_KINDS, MAX_STATED_SIZES
-from ...protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
-from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, Filters, Offer
-from ...protocol.resources.bundle import Resources, total
-from ...protocol.resources.ranges import Ranges, subtract
-from ...protocol.senders import Sender
-from ...protocol.validation import rules as validation
-from ..access.principal_limits import PrincipalLimits, reserve_demand_room
-from ..actor import Context, handles
-from ..composition import on_event, timer
-from ..constraints import parse_constraint
-from ..leader_state.entries import AgentEntry, FrameworkEntry, TimeVerdict
-from ..leader_state.offer_table import Outstanding
-from ..leader_state.term_tables import TermPart, TermTables
-from ..leader_state.time_limits import POSTPONED, earlier_verdicts, limited_demands
-from ..scheduling import Allocation
-from ..task_ports import port_owner
-from .sessions import Sessions
+from mesos_actor.actors.access.principal_limits import PrincipalLimits, reserve_demand_room
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.constraints import parse_constraint
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TimeVerdict
+from mesos_actor.actors.leader_state.offer_table import Outstanding
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.leader_state.time_limits import POSTPONED, earlier_verdicts, limited_demands
+from mesos_actor.actors.master_parts.sessions import Sessions
+from mesos_actor.actors.scheduling import Allocation
+from mesos_actor.actors.task_ports import port_owner
+from mesos_actor.protocol.access import own_role
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, FrameworkId, OfferId, Principal, Role
+from mesos_actor.protocol.messages import scheduler
+from mesos_actor.protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_FEW, MAX_STATED_KINDS, MAX_STATED_SIZES
+from mesos_actor.protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
+from mesos_actor.protocol.messages.values import DEFAULT_REFUSE_MS, Demand, Filters, Offer
+from mesos_actor.protocol.resources.bundle import Resources, total
+from mesos_actor.protocol.resources.ranges import Ranges, subtract
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation import rules as validation
 
 MAX_OFFERS_PER_MESSAGE = 500
 MAX_RESERVED_OFFERS_PER_MESSAGE = 100

@@ -6,28 +6,28 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, FrameworkId, OperationId, id_number
-from ...protocol.messages.clients import Instruct, Query, QueryResult, SetRoleWeight
-from ...protocol.messages.containers import ReportCondition
-from ...protocol.messages.registry import Committed, SetWeight, WeightRecord
-from ...protocol.messages.scheduler import Instruction, InstructionDone, OperationResult, Refused
-from ...protocol.senders import Sender
-from ..access.authorizer import is_control, is_open_to_leaver, is_read
-from ..access.principal_limits import frameworks_of_team
-from ..access.visibility import Viewer
-from ..actor import Context, handles
-from ..composition import after_commit, recovers, register
-from ..conditions import Conditions
-from ..inspection import queries
-from ..inspection.forecast_queries import ForecastQueries
-from ..inspection.held_queries import HeldQueries
-from ..inspection.supply import HostSupply
-from ..leader_state.entries import FrameworkEntry
-from ..leader_state.registry_client import Operation, RegistryClient, request_of
-from ..leader_state.term_tables import TermPart, TermTables
-from ..problems import explanations
-from .membership.agent_failures import AgentFailures
-from .offers import Offers
+from mesos_actor.actors.access.authorizer import is_control, is_open_to_leaver, is_read
+from mesos_actor.actors.access.principal_limits import frameworks_of_team
+from mesos_actor.actors.access.visibility import Viewer
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit, recovers, register
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.actors.inspection import queries
+from mesos_actor.actors.inspection.forecast_queries import ForecastQueries
+from mesos_actor.actors.inspection.held_queries import HeldQueries
+from mesos_actor.actors.inspection.supply import HostSupply
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.problems import explanations
+from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, id_number
+from mesos_actor.protocol.messages.clients import Instruct, Query, QueryResult, SetRoleWeight
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.registry import Committed, SetWeight, WeightRecord
+from mesos_actor.protocol.messages.scheduler import Instruction, InstructionDone, OperationResult, Refused
+from mesos_actor.protocol.senders import Sender
 
 MAX_INSTRUCTIONS = 1_000
 """Limit on pending instructions per framework; further ones are refused."""

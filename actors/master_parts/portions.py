@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any, Literal, TypeVar
 
-from ...protocol.ids import AgentId, FrameworkId, Node
-from ..actor import Context
-from ..composition import timer
-from ..leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Node
 
 R = TypeVar("R")
 

@@ -12,12 +12,10 @@ from collections import Counter, deque
 from dataclasses import dataclass, field
 from itertools import islice
 
-from ...protocol.ids import AgentId, FrameworkId
-from ...protocol.messages.values import Condition
-from ..actor import SECOND_US, Context
-from ..composition import timer
-from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..leader_state.suspects import (
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.suspects import (
     MAX_STREAK,
     Blame,
     QuickFailure,
@@ -27,8 +25,10 @@ from ..leader_state.suspects import (
     successes,
     worked,
 )
-from ..leader_state.term_tables import TermPart, TermTables
-from .offers import Offers
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.protocol.ids import AgentId, FrameworkId
+from mesos_actor.protocol.messages.values import Condition
 
 CONDITION = "quarantine"
 JUDGE_INTERVAL_US = 250_000

@@ -12,21 +12,21 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from ...protocol.access import Access
-from ...protocol.ids import Address, AgentId, FrameworkId, Principal, TaskId, UpdateId
-from ...protocol.messages.hosts import HOST_STOPS
-from ...protocol.messages.registry import AgentRecord
-from ...protocol.messages.scheduler import Reconcile, Update
-from ...protocol.messages.values import EndCause, Status
-from ...protocol.ownership import DRAIN
-from ...protocol.senders import Sender
-from ...protocol.task_state import LATEST_STATE, TERMINAL, Reason, Source, TaskState
-from ..actor import Context, handles
-from ..composition import timer
-from ..leader_state.cluster_state import ClusterState
-from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..leader_state.term_tables import TermPart, TermTables
-from ..task_history import EVICTIONS
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.task_history import EVICTIONS
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, Principal, TaskId, UpdateId
+from mesos_actor.protocol.messages.hosts import HOST_STOPS
+from mesos_actor.protocol.messages.registry import AgentRecord
+from mesos_actor.protocol.messages.scheduler import Reconcile, Update
+from mesos_actor.protocol.messages.values import EndCause, Status
+from mesos_actor.protocol.ownership import DRAIN
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import LATEST_STATE, TERMINAL, Reason, Source, TaskState
 
 MAX_QUESTIONS = 100_000
 """Limit on tasks per framework that wait for explicit reconciliation; further requests are refused."""

@@ -13,12 +13,18 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from ...protocol.access import Access
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, AgentId, OperationId, Principal, Role
-from ...protocol.messages.agents import Ping, RegisterAgent
-from ...protocol.messages.bounds import MAX_NAME_CHARS
-from ...protocol.messages.operations import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, users_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.reservations.ledger import MAX_MOVES, Ledger, Pending, remembered
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, AgentId, OperationId, Principal, Role
+from mesos_actor.protocol.messages.agents import Ping, RegisterAgent
+from mesos_actor.protocol.messages.bounds import MAX_NAME_CHARS
+from mesos_actor.protocol.messages.operations import (
     UNMEASURED,
     AcknowledgeOperation,
     ApplyOperations,
@@ -29,21 +35,15 @@ from ...protocol.messages.operations import (
     ResourceState,
     VolumeMove,
 )
-from ...protocol.messages.scheduler import OperationResult, Refused
-from ...protocol.messages.values import FrameworkInfo, Task
-from ...protocol.ownership import VOLUME_MOVE, may_act_for
-from ...protocol.resources.bundle import MIB, Resources
-from ...protocol.resources.details import NO_DETAILS
-from ...protocol.resources.operations import ResourceOperation, apply, redacted
-from ...protocol.resources.text import scalar_text
-from ...protocol.senders import Sender
-from ...protocol.validation.mounts import shared_mounts
-from ..actor import SECOND_US, Context, handles
-from ..composition import timer
-from ..leader_state.entries import AgentEntry, FrameworkEntry, users_of
-from ..leader_state.term_tables import TermPart, TermTables
-from ..reservations.ledger import MAX_MOVES, Ledger, Pending, remembered
-from .offers import Offers
+from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
+from mesos_actor.protocol.messages.values import FrameworkInfo, Task
+from mesos_actor.protocol.ownership import VOLUME_MOVE, may_act_for
+from mesos_actor.protocol.resources.bundle import MIB, Resources
+from mesos_actor.protocol.resources.details import NO_DETAILS
+from mesos_actor.protocol.resources.operations import ResourceOperation, apply, redacted
+from mesos_actor.protocol.resources.text import scalar_text
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.mounts import shared_mounts
 
 REPEAT_US = 10 * SECOND_US
 """Interval at which outcomes are repeated until acknowledged, and the time that an agent has to confirm an operation.

@@ -10,12 +10,19 @@ from typing import Any
 
 import msgspec
 
-from ...protocol.decoded_size import decoded_bytes
-from ...protocol.ids import Address, FrameworkId, actor_of
-from ...protocol.messages.agents import Ping
-from ...protocol.messages.base import Message
-from ...protocol.messages.operations import ReconcileOperations
-from ...protocol.messages.scheduler import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.cluster_state import MAX_MAILED_STATUSES
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.portions import PortionedWork
+from mesos_actor.actors.master_parts.reconciliation import MAX_QUESTIONS
+from mesos_actor.protocol.decoded_size import decoded_bytes
+from mesos_actor.protocol.ids import Address, FrameworkId, actor_of
+from mesos_actor.protocol.messages.agents import Ping
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.operations import ReconcileOperations
+from mesos_actor.protocol.messages.scheduler import (
     Accept,
     AgentLost,
     Decline,
@@ -27,16 +34,9 @@ from ...protocol.messages.scheduler import (
     StopExecutor,
     Update,
 )
-from ...protocol.messages.values import Launch, Status
-from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
-from ...protocol.senders import Sender
-from ..actor import Context, handles
-from ..composition import timer
-from ..leader_state.cluster_state import MAX_MAILED_STATUSES
-from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..leader_state.term_tables import TermPart, TermTables
-from .portions import PortionedWork
-from .reconciliation import MAX_QUESTIONS
+from mesos_actor.protocol.messages.values import Launch, Status
+from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
+from mesos_actor.protocol.senders import Sender
 
 MAX_WAITING = 10_000
 """Messages of one framework that may wait; one more is refused as `full`."""

@@ -4,10 +4,19 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol import arrays
-from ...protocol.ids import AgentId, TaskId, UpdateId
-from ...protocol.messages.agents import AcknowledgeUpdate, ShutdownExecutor, ShutdownFramework
-from ...protocol.messages.scheduler import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry, update_bytes
+from mesos_actor.actors.leader_state.event_journal import UNFINISHED
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.quarantine import Quarantine
+from mesos_actor.actors.master_parts.reconciliation import is_end_awaited
+from mesos_actor.actors.master_parts.sessions import Sessions
+from mesos_actor.actors.task_history import MAX_TEXT, brief, complete, covers_update, note
+from mesos_actor.protocol import arrays
+from mesos_actor.protocol.ids import AgentId, TaskId, UpdateId
+from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, ShutdownExecutor, ShutdownFramework
+from mesos_actor.protocol.messages.scheduler import (
     Acknowledge,
     AcknowledgeArray,
     ArrayFinished,
@@ -17,20 +26,11 @@ from ...protocol.messages.scheduler import (
     ToExecutor,
     Update,
 )
-from ...protocol.messages.values import EndCause, Status
-from ...protocol.senders import Sender
-from ...protocol.task_state import TERMINAL, TRANSITIONS, Reason, TaskState
-from ...protocol.validation import rules as validation
-from ...protocol.validation.task_queue import indexes_error
-from ..actor import Context, handles
-from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry, update_bytes
-from ..leader_state.event_journal import UNFINISHED
-from ..leader_state.term_tables import TermPart, TermTables
-from ..task_history import MAX_TEXT, brief, complete, covers_update, note
-from .offers import Offers
-from .quarantine import Quarantine
-from .reconciliation import is_end_awaited
-from .sessions import Sessions
+from mesos_actor.protocol.messages.values import EndCause, Status
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TERMINAL, TRANSITIONS, Reason, TaskState
+from mesos_actor.protocol.validation import rules as validation
+from mesos_actor.protocol.validation.task_queue import indexes_error
 
 MAX_WAITING = 32
 """Unacknowledged updates cached per task, for replay when its framework reconnects. The agent retries the others."""

@@ -7,15 +7,15 @@ from collections.abc import Sequence
 from heapq import nlargest, nsmallest
 from typing import Protocol, runtime_checkable
 
-from ...protocol.ids import Address, FrameworkId
-from ...protocol.messages.base import Message
-from ...protocol.messages.watching import MeasureTerm, TermMeasured
-from ...protocol.senders import Sender
-from ..actor import Context, handles
-from ..leader_state.registry_client import RegistryClient
-from ..leader_state.term_tables import TermPart, TermTables
-from ..metrics.mesos_names import MESSAGE_METRICS, RELAY_METRICS
-from ..metrics.series import Histogram, Metrics, series
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.leader_state.registry_client import RegistryClient
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.metrics.mesos_names import MESSAGE_METRICS, RELAY_METRICS
+from mesos_actor.actors.metrics.series import Histogram, Metrics, series
+from mesos_actor.protocol.ids import Address, FrameworkId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.watching import MeasureTerm, TermMeasured
+from mesos_actor.protocol.senders import Sender
 
 QUANTILES = {"min": 0, "p50": 0.5, "p90": 0.9, "p95": 0.95, "p99": 0.99, "p999": 0.999, "p9999": 0.9999, "max": 1}
 MAX_ROLES = 1_000

@@ -9,33 +9,40 @@ from collections.abc import Callable, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, AgentId, ExecutorId, FrameworkId, possible_owners
-from ...protocol.messages.agents import ShutdownExecutor
-from ...protocol.messages.bounds import MAX_FEW
-from ...protocol.messages.operations import MovePhase, MoveVolume, PollTransfer, TransferReport, VolumeMove
-from ...protocol.messages.scheduler import OperationResult, VoluntaryStop
-from ...protocol.messages.values import KeptRoom
-from ...protocol.ownership import VOLUME_MOVE
-from ...protocol.resources import ranges
-from ...protocol.resources.bundle import Resource
-from ...protocol.resources.details import NO_DETAILS
-from ...protocol.senders import Sender
-from ...protocol.task_state import TaskState
-from ..actor import SECOND_US, Context, handles
-from ..composition import on_event, timer
-from ..leader_state.cluster_state import ClusterState
-from ..leader_state.disruption_budget import minimum_of
-from ..leader_state.entries import AgentEntry, TaskEntry, users_of
-from ..leader_state.move_rules import MoveEnd, Peer, is_held, next_step, peer_of
-from ..leader_state.term_tables import TermPart, TermTables
-from ..reservations import plans
-from ..reservations.ledger import MAX_MOVES, Ledger
-from .kills import Kills
-from .move_constraints import check_constraints
-from .move_rooms import check_room, find_owner, has_rooms, ports_on_target, rooms_of, rooms_without_tasks
-from .resource_operations import ResourceOperations, order_error
-from .voluntary_stops import Decision, VoluntaryStops
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.disruption_budget import minimum_of
+from mesos_actor.actors.leader_state.entries import AgentEntry, TaskEntry, users_of
+from mesos_actor.actors.leader_state.move_rules import MoveEnd, Peer, is_held, next_step, peer_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.kills import Kills
+from mesos_actor.actors.master_parts.move_constraints import check_constraints
+from mesos_actor.actors.master_parts.move_rooms import (
+    check_room,
+    find_owner,
+    has_rooms,
+    ports_on_target,
+    rooms_of,
+    rooms_without_tasks,
+)
+from mesos_actor.actors.master_parts.resource_operations import ResourceOperations, order_error
+from mesos_actor.actors.master_parts.voluntary_stops import Decision, VoluntaryStops
+from mesos_actor.actors.reservations import plans
+from mesos_actor.actors.reservations.ledger import MAX_MOVES, Ledger
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, possible_owners
+from mesos_actor.protocol.messages.agents import ShutdownExecutor
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.operations import MovePhase, MoveVolume, PollTransfer, TransferReport, VolumeMove
+from mesos_actor.protocol.messages.scheduler import OperationResult, VoluntaryStop
+from mesos_actor.protocol.messages.values import KeptRoom
+from mesos_actor.protocol.ownership import VOLUME_MOVE
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resource
+from mesos_actor.protocol.resources.details import NO_DETAILS
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TaskState
 
 TIMER = "volume-moves"
 PASS_US = 100_000

@@ -12,13 +12,19 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...protocol.ids import AgentId, TaskId
-from ...protocol.messages.scheduler import PERMIT_US, OperationResult, RequestStops, VoluntaryStop, shortage_text
-from ...protocol.senders import Sender
-from ..actor import SECOND_US, Context, handles
-from ..leader_state.disruption_budget import DisruptionBudget
-from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.leader_state.disruption_budget import DisruptionBudget
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.messages.scheduler import (
+    PERMIT_US,
+    OperationResult,
+    RequestStops,
+    VoluntaryStop,
+    shortage_text,
+)
+from mesos_actor.protocol.senders import Sender
 
 FRESH_US = SECOND_US
 """A host has just answered if its last Pong is younger."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ...protocol.messages import scheduler
-from ...protocol.messages.agents import RegisterAgent
-from ...protocol.messages.base import Message
+from mesos_actor.protocol.messages import scheduler
+from mesos_actor.protocol.messages.agents import RegisterAgent
+from mesos_actor.protocol.messages.base import Message
 
 MESSAGE_METRICS: dict[str, type[Message]] = {
     "deactivate_framework": scheduler.Unsubscribe,

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from itertools import accumulate
 from typing import Literal, NamedTuple
 
-from ...protocol.resources.bundle import MILLI, Resources
+from mesos_actor.protocol.resources.bundle import MILLI, Resources
 
 PREFIX = "mesos_actor_"
 Metrics = dict[str, float]

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from ...protocol.ids import host_of
-from ...protocol.validation.network import is_loopback
-from ..actor import SECOND_US
-from ..inspection.queries import View
-from ..leader_state.entries import MAX_BREAKS, AgentEntry
-from .problem import Problem, command, named
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.leader_state.entries import MAX_BREAKS, AgentEntry
+from mesos_actor.actors.problems.problem import Problem, command, named
+from mesos_actor.protocol.ids import host_of
+from mesos_actor.protocol.validation.network import is_loopback
 
 SHOWN_US = 300 * SECOND_US
 """Breaks of a link, and a clash of addresses, count for so long."""

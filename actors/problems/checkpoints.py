@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ..inspection.queries import View
-from .obstacles import start_agent_command
-from .problem import Problem, named
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.problems.obstacles import start_agent_command
+from mesos_actor.actors.problems.problem import Problem, named
 
 
 def lacks_host_for_checkpoints(view: View) -> bool:

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from itertools import islice
 
-from ...protocol.ids import FrameworkId, id_number
-from ...protocol.messages.jobs import PARENT_LABEL, STARTED_BY_LABEL
-from ...protocol.messages.values import Demand
-from ...protocol.resources.bundle import Resources, total
-from ...protocol.validation.quotas import lineage
-from ..actor import SECOND_US
-from ..inspection.consumption import Holding, consumption
-from ..inspection.queries import View
-from ..leader_state.entries import FrameworkEntry
-from ..scheduling import ALL_SLOTS, HostSpec, Peers, Request, fit
-from .problem import Problem, command, counted, named
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.inspection.consumption import Holding, consumption
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.problems.problem import Problem, command, counted, named
+from mesos_actor.actors.scheduling import ALL_SLOTS, HostSpec, Peers, Request, fit
+from mesos_actor.protocol.ids import FrameworkId, id_number
+from mesos_actor.protocol.messages.jobs import PARENT_LABEL, STARTED_BY_LABEL
+from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.resources.bundle import Resources, total
+from mesos_actor.protocol.validation.quotas import lineage
 
 GRACE_US = 20 * SECOND_US
 """A job may just submit others, and end."""

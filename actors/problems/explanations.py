@@ -10,19 +10,11 @@ from typing import TYPE_CHECKING, Any, cast
 
 from msgspec.structs import asdict, replace
 
-from ...protocol.ids import AgentId, FrameworkId, Role, id_number
-from ...protocol.messages.access import AuditLine
-from ...protocol.messages.events import ClusterEvent
-from ...protocol.messages.hosts import HANDLES_DRAINS, MachineId
-from ...protocol.resources.bundle import MILLI, Resources, total
-from ...protocol.resources.text import amount_text
-from ...protocol.task_state import TERMINAL
-from ...protocol.validation.hosts import canonical, machine_ids
-from ..access.principal_limits import PrincipalLimits
-from ..conditions import obstacles
-from ..inspection import queries, queue, reservations
-from ..inspection.consumption import limit_in_the_way, quota_rows
-from ..inspection.queries import (
+from mesos_actor.actors.access.principal_limits import PrincipalLimits
+from mesos_actor.actors.conditions import obstacles
+from mesos_actor.actors.inspection import queries, queue, reservations
+from mesos_actor.actors.inspection.consumption import limit_in_the_way, quota_rows
+from mesos_actor.actors.inspection.queries import (
     Candidate,
     View,
     agent_mode,
@@ -33,14 +25,22 @@ from ..inspection.queries import (
     task_groups,
     task_row,
 )
-from ..leader_state.entries import AgentEntry, FrameworkEntry
-from ..scheduling import HOPELESS, Guest, Refusal
-from . import listing
-from .problem import counted
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.problems import listing
+from mesos_actor.actors.problems.problem import counted
+from mesos_actor.actors.scheduling import HOPELESS, Guest, Refusal
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, id_number
+from mesos_actor.protocol.messages.access import AuditLine
+from mesos_actor.protocol.messages.events import ClusterEvent
+from mesos_actor.protocol.messages.hosts import HANDLES_DRAINS, MachineId
+from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
+from mesos_actor.protocol.resources.text import amount_text
+from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.protocol.validation.hosts import canonical, machine_ids
 
 if TYPE_CHECKING:
-    from ...protocol.rows import JsonObject
-    from ...protocol.rows.explanations import (
+    from mesos_actor.protocol.rows import JsonObject
+    from mesos_actor.protocol.rows.explanations import (
         ExplainedHost,
         ExplainedJob,
         ExplainedTask,
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
         Shortage,
         TaskUpdate,
     )
-    from ...protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 
 MAX_HOLDERS = 3

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ...protocol.ids import id_number
-from ..inspection.queries import View
-from ..leader_state.entries import FrameworkEntry
-from ..leader_state.failures import PAUSE_US, Failure
-from .problem import Problem, command, named
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.failures import PAUSE_US, Failure
+from mesos_actor.actors.problems.problem import Problem, command, named
+from mesos_actor.protocol.ids import id_number
 
 REPORT = "This is a fault of mesos-actor: please report it, with `actor_failed` from the leading master's log."
 

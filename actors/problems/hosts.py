@@ -8,9 +8,19 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol.access import first_role
-from ...protocol.ids import AgentId
-from ...protocol.messages.health import (
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.conditions import lasting
+from mesos_actor.actors.inspection.queries import View, may_see_losses
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.leader_state.losses import at_stake
+from mesos_actor.actors.leader_state.move_rules import is_held, peer_of
+from mesos_actor.actors.leader_state.namesakes import find_superseded, find_unlisted
+from mesos_actor.actors.leader_state.slow_hosts import SlowHosts
+from mesos_actor.actors.problems.obstacles import AWAY_GRACE_US, start_agent_command
+from mesos_actor.actors.problems.problem import Problem, command, counted, named, sentence
+from mesos_actor.protocol.access import first_role
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.health import (
     CRASHES,
     DISK_HANGS,
     ENGINE,
@@ -23,20 +33,10 @@ from ...protocol.messages.health import (
     PYTHON,
     UNCHECKED,
 )
-from ...protocol.messages.hosts import HOST_STOPS
-from ...protocol.messages.registry import AgentRecord
-from ...protocol.messages.values import Condition
-from ...protocol.slowness import timings_text
-from ..actor import SECOND_US
-from ..conditions import lasting
-from ..inspection.queries import View, may_see_losses
-from ..leader_state.entries import AgentEntry
-from ..leader_state.losses import at_stake
-from ..leader_state.move_rules import is_held, peer_of
-from ..leader_state.namesakes import find_superseded, find_unlisted
-from ..leader_state.slow_hosts import SlowHosts
-from .obstacles import AWAY_GRACE_US, start_agent_command
-from .problem import Problem, command, counted, named, sentence
+from mesos_actor.protocol.messages.hosts import HOST_STOPS
+from mesos_actor.protocol.messages.registry import AgentRecord
+from mesos_actor.protocol.messages.values import Condition
+from mesos_actor.protocol.slowness import timings_text
 
 MAX_HELD = 20
 """The removals, and the moves of volumes, that get a problem each."""

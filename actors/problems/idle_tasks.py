@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ...protocol.ids import FrameworkId, id_number
-from ...protocol.task_state import TaskState
-from ..inspection.queries import View
-from ..leader_state.entries import TaskEntry
-from .problem import Problem, command, counted, named
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.leader_state.entries import TaskEntry
+from mesos_actor.actors.problems.problem import Problem, command, counted, named
+from mesos_actor.protocol.ids import FrameworkId, id_number
+from mesos_actor.protocol.task_state import TaskState
 
 
 def of_idle_tasks(view: View) -> Iterator[Problem]:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from ...protocol.task_state import Notice, TaskState
-from ...protocol.validation.mounts import NO_VOLUME_REMEDY
-from ..leader_state.entries import FrameworkEntry
-from .problem import MAX_NAMED, Problem, quoted, sentence
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.problems.problem import MAX_NAMED, Problem, quoted, sentence
+from mesos_actor.protocol.task_state import Notice, TaskState
+from mesos_actor.protocol.validation.mounts import NO_VOLUME_REMEDY
 
 
 def of_image_volumes(service: FrameworkEntry) -> Iterator[Problem]:

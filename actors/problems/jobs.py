@@ -9,18 +9,27 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ...protocol.ids import TaskId, id_number
-from ...protocol.messages.clients import Needs
-from ...protocol.messages.jobs import PLAIN_FRAMEWORK, Fault, FaultKind, Progress
-from ...protocol.task_state import NEVER_RAN, Notice, TaskState
-from ..actor import SECOND_US
-from ..conditions import lasting
-from ..inspection.consumption import limit_in_the_way
-from ..inspection.queries import View
-from ..leader_state.entries import FrameworkEntry
-from .members import of_lost_role
-from .obstacles import Obstacle, ObstacleFinder, limit_obstacle
-from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, quoted, sentence
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.conditions import lasting
+from mesos_actor.actors.inspection.consumption import limit_in_the_way
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.problems.members import of_lost_role
+from mesos_actor.actors.problems.obstacles import Obstacle, ObstacleFinder, limit_obstacle
+from mesos_actor.actors.problems.problem import (
+    MAX_NAMED,
+    MAX_QUOTED_CHARS,
+    Problem,
+    Severity,
+    command,
+    counted,
+    quoted,
+    sentence,
+)
+from mesos_actor.protocol.ids import TaskId, id_number
+from mesos_actor.protocol.messages.clients import Needs
+from mesos_actor.protocol.messages.jobs import PLAIN_FRAMEWORK, Fault, FaultKind, Progress
+from mesos_actor.protocol.task_state import NEVER_RAN, Notice, TaskState
 
 FRAMEWORK_GRACE_US = 5 * SECOND_US
 """After a change of leader, schedulers reconnect within this time."""

@@ -8,31 +8,31 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict, replace
 
-from ...protocol.access import DEFAULT_ROLE
-from ...protocol.ids import FrameworkId
-from ...protocol.messages.jobs import KIND_LABEL, PARENT_LABEL, WORKERS_LABEL
-from ..inspection.queries import Candidate, Sources, View, number_position, status_row
-from ..leader_state.entries import FrameworkEntry
-from .addresses import of_addresses
-from .checkpoints import of_checkpoints
-from .drivers import of_drivers
-from .failures import of_ignored_label, of_paused_timers, of_suspended_job
-from .hosts import of_agents
-from .idle_tasks import of_idle_tasks
-from .image_volumes import of_image_volumes
-from .jobs import of_failed_launches, of_framework, of_loopback
-from .masters import of_masters
-from .members import of_expired_users, of_root_users
-from .memory_share import memory_share_rows
-from .obstacles import ObstacleFinder, fit_rows
-from .problem import Problem, command
-from .restores import of_awaited_hosts, of_held_jobs, of_newer_copies, of_orphan
-from .slow_starts import of_slow_starts
-from .suspects import of_suspects
-from .upgrades import of_upgrade
+from mesos_actor.actors.inspection.queries import Candidate, Sources, View, number_position, status_row
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.problems.addresses import of_addresses
+from mesos_actor.actors.problems.checkpoints import of_checkpoints
+from mesos_actor.actors.problems.drivers import of_drivers
+from mesos_actor.actors.problems.failures import of_ignored_label, of_paused_timers, of_suspended_job
+from mesos_actor.actors.problems.hosts import of_agents
+from mesos_actor.actors.problems.idle_tasks import of_idle_tasks
+from mesos_actor.actors.problems.image_volumes import of_image_volumes
+from mesos_actor.actors.problems.jobs import of_failed_launches, of_framework, of_loopback
+from mesos_actor.actors.problems.masters import of_masters
+from mesos_actor.actors.problems.members import of_expired_users, of_root_users
+from mesos_actor.actors.problems.memory_share import memory_share_rows
+from mesos_actor.actors.problems.obstacles import ObstacleFinder, fit_rows
+from mesos_actor.actors.problems.problem import Problem, command
+from mesos_actor.actors.problems.restores import of_awaited_hosts, of_held_jobs, of_newer_copies, of_orphan
+from mesos_actor.actors.problems.slow_starts import of_slow_starts
+from mesos_actor.actors.problems.suspects import of_suspects
+from mesos_actor.actors.problems.upgrades import of_upgrade
+from mesos_actor.protocol.access import DEFAULT_ROLE
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.jobs import KIND_LABEL, PARENT_LABEL, WORKERS_LABEL
 
 if TYPE_CHECKING:
-    from ...protocol.rows.cluster import StatusRow
+    from mesos_actor.protocol.rows.cluster import StatusRow
 
 
 MAX_EQUAL_JOBS = 10

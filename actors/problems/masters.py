@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ...protocol.ids import node_of
-from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION, SLOW_DISK_CONDITION
-from ...protocol.messages.values import Condition
-from ..inspection.queries import View
-from ..leader_state.lag import BEHIND_US, CALM_US
-from ..wall_clock import MIN_STEP_US
-from .problem import Problem, command, sentence
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.leader_state.lag import BEHIND_US, CALM_US
+from mesos_actor.actors.problems.problem import Problem, command, sentence
+from mesos_actor.actors.wall_clock import MIN_STEP_US
+from mesos_actor.protocol.ids import node_of
+from mesos_actor.protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION, SLOW_DISK_CONDITION
+from mesos_actor.protocol.messages.values import Condition
 
 HEAVY_USER = "heavy-user"
 """The kind of problem that names a user, and so is not for everybody's eyes."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ...protocol.messages.history import DAY_US
-from ..inspection.queries import View
-from ..leader_state.entries import FrameworkEntry
-from .problem import Problem, command, counted, named
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.problems.problem import Problem, command, counted, named
+from mesos_actor.protocol.messages.history import DAY_US
 
 RENEWAL_GRACE_US = 7 * DAY_US
 """For this long after a key has expired, its holder may just not have needed a new one yet."""

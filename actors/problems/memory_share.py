@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Mapping
 
-from ...protocol.ids import AgentId, Role
-from ...protocol.messages.clients import Needs
-from ...protocol.messages.values import AgentInfo
-from ...protocol.resources.bundle import MILLI
-from ...protocol.validation.quotas import lineage
-from ..inspection.queries import Candidate, View, are_hosts_checked, postpone
-from ..scheduling import HostSpec, Request, fit
-from .obstacles import read_needs
+from mesos_actor.actors.inspection.queries import Candidate, View, are_hosts_checked, postpone
+from mesos_actor.actors.problems.obstacles import read_needs
+from mesos_actor.actors.scheduling import HostSpec, Request, fit
+from mesos_actor.protocol.ids import AgentId, Role
+from mesos_actor.protocol.messages.clients import Needs
+from mesos_actor.protocol.messages.values import AgentInfo
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.validation.quotas import lineage
 
 MEM_PER_CPU_MIB = 1_024
 """For a cluster without hosts."""

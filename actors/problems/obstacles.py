@@ -7,23 +7,23 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import AgentId, Role, node_of
-from ...protocol.messages.clients import Needs
-from ...protocol.messages.hosts import HOST_STOPS
-from ...protocol.messages.quotas import Quota
-from ...protocol.messages.registry import AgentRecord
-from ...protocol.resources import ranges
-from ...protocol.resources.bundle import MILLI, Resources
-from ...protocol.resources.text import SIZED_NAMES, amount_text
-from ...protocol.validation.quotas import lineage
-from ..actor import SECOND_US
-from ..constraints import KEEPS_LIMITS, RELEASE, Constraint, Operator
-from ..inspection.queries import Candidate, View, agent_mode, are_hosts_checked, postpone
-from ..inspection.supply import PossibleHosts
-from ..leader_state.entries import AgentEntry
-from ..scheduling import LOOKUPS_PER_WORK, HostSpec, Misfit, Peers, Request, fit
-from .problem import command, quoted
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.constraints import KEEPS_LIMITS, RELEASE, Constraint, Operator
+from mesos_actor.actors.inspection.queries import Candidate, View, agent_mode, are_hosts_checked, postpone
+from mesos_actor.actors.inspection.supply import PossibleHosts
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.problems.problem import command, quoted
+from mesos_actor.actors.scheduling import LOOKUPS_PER_WORK, HostSpec, Misfit, Peers, Request, fit
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, Role, node_of
+from mesos_actor.protocol.messages.clients import Needs
+from mesos_actor.protocol.messages.hosts import HOST_STOPS
+from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.messages.registry import AgentRecord
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import MILLI, Resources
+from mesos_actor.protocol.resources.text import SIZED_NAMES, amount_text
+from mesos_actor.protocol.validation.quotas import lineage
 
 MAX_WORK = 200_000
 """The work of one query, in units of about 1 us. Beyond it, no further search begins. At twice as much, a search

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ...protocol.messages.jobs import Progress, ReportProgress
-from ...protocol.senders import Sender
-from ..actor import Context, handles
-from ..leader_state.disruption_budget import DisruptionBudget, minimum_of
-from ..leader_state.entries import FrameworkEntry
-from ..leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.leader_state.disruption_budget import DisruptionBudget, minimum_of
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.messages.jobs import Progress, ReportProgress
+from mesos_actor.protocol.senders import Sender
 
 
 class ProgressReports(TermPart):

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from ...protocol.ids import id_number
-from ...protocol.task_state import HELD_BY_RESTORE, TERMINAL
-from ..inspection.queries import View
-from ..leader_state.cluster_state import ClusterState
-from ..leader_state.entries import FrameworkEntry
-from .problem import Problem, command, counted, named
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.problems.problem import Problem, command, counted, named
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.task_state import HELD_BY_RESTORE, TERMINAL
 
 MAX_LISTED = 20
 MAX_NAME_CHARS = 64

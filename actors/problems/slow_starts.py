@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from ...protocol.ids import FrameworkId, TaskId, id_number
-from ...protocol.messages.containers import FetchState
-from ...protocol.task_state import TaskState
-from ..inspection.queries import View
-from ..leader_state.entries import AgentEntry
-from .problem import Problem, command, counted, named, quoted, sentence
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.problems.problem import Problem, command, counted, named, quoted, sentence
+from mesos_actor.protocol.ids import FrameworkId, TaskId, id_number
+from mesos_actor.protocol.messages.containers import FetchState
+from mesos_actor.protocol.task_state import TaskState
 
 _OF_PATH = "Repair the mount or its server, and the start goes on. Or cancel the job."
 _OF_FETCH = "The start goes on when the server is back. If the address is wrong, cancel the job."

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from functools import partial
 from itertools import islice
 
-from ..actor import SECOND_US
-from ..conditions import lasting
-from ..inspection.queries import View
-from ..leader_state.entries import AgentEntry
-from ..leader_state.suspects import Suspect
-from .problem import MAX_NAMED, Problem, command
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.conditions import lasting
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.leader_state.suspects import Suspect
+from mesos_actor.actors.problems.problem import MAX_NAMED, Problem, command
 
 SUSPICIOUS_FRAMEWORKS = 3
 """A streak with tasks of this many frameworks is reported even without a comparison, which short batches never give."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ...protocol import releases
-from ...protocol.ids import node_of
-from ..inspection.queries import View
-from .problem import Problem, command, counted, named
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.problems.problem import Problem, command, counted, named
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.ids import node_of
 
 
 def of_upgrade(view: View) -> Iterator[Problem]:

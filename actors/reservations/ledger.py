@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
-from ...protocol.ids import Address
-from ...protocol.messages.operations import OperationStatus, TransferReport, VolumeMove
-from ...protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.operations import OperationStatus, TransferReport, VolumeMove
+from mesos_actor.protocol.resources.bundle import Resource, Resources
 
 
 class Pending(msgspec.Struct):

@@ -8,12 +8,18 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.resources.bundle import Resource, Resources
-from ...protocol.resources.details import NO_DETAILS
-from ...protocol.resources.entry import common
-from ...protocol.resources.operations import ResourceOperation, create_volume, destroy_volume, reserve, unreserve
-from ...protocol.resources.text import scalar_text
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.resources.details import NO_DETAILS
+from mesos_actor.protocol.resources.entry import common
+from mesos_actor.protocol.resources.operations import (
+    ResourceOperation,
+    create_volume,
+    destroy_volume,
+    reserve,
+    unreserve,
+)
+from mesos_actor.protocol.resources.text import scalar_text
 
 LABEL = "volume"
 Plan = list[ResourceOperation]

@@ -28,29 +28,29 @@ The package is pure. The master reports events to `SchedulerCore`, answers its q
 the offers and kills. Code outside imports only the names below. docs/internals/scheduler.md has the rules.
 """
 
-from .core import SchedulerCore
-from .diagnosis import HOPELESS
-from .facts import Cost, HostFacts, Occupant, VictimCosts
-from .fit import Fit, Misfit, fit
-from .forecast import VALID_US_PER_WORK, Forecaster, Forecasts, QueueStatus
-from .guests import Guest
-from .host import Claim, Host
-from .matching import LOOKUPS_PER_WORK, MatchingHosts
-from .offers.allocation import Allocation, Refusal
-from .offers.backoff import OfferBackoff
-from .offers.workers import workers_of
-from .preemption.search import Cause, PreemptionPlan, PreemptionSearch
-from .queue.demand import Preferences
-from .queue.nodes import DEFAULT_WEIGHT_MILLI, QueueEntry
-from .queue.quota_book import Meter
-from .queue.role_tree import MILLIONTHS
-from .queue.usage import UsageKey
-from .quota_rules import user_limit_text
-from .request import NEVER_US, HostSpec, Peers, Request, Window, slots_of
-from .room import ALL_SLOTS, Load, Room
-from .state import SchedulingState
-from .timeline import Booking, end_of
-from .vectors import Vector
+from mesos_actor.actors.scheduling.core import SchedulerCore
+from mesos_actor.actors.scheduling.diagnosis import HOPELESS
+from mesos_actor.actors.scheduling.facts import Cost, HostFacts, Occupant, VictimCosts
+from mesos_actor.actors.scheduling.fit import Fit, Misfit, fit
+from mesos_actor.actors.scheduling.forecast import VALID_US_PER_WORK, Forecaster, Forecasts, QueueStatus
+from mesos_actor.actors.scheduling.guests import Guest
+from mesos_actor.actors.scheduling.host import Claim, Host
+from mesos_actor.actors.scheduling.matching import LOOKUPS_PER_WORK, MatchingHosts
+from mesos_actor.actors.scheduling.offers.allocation import Allocation, Refusal
+from mesos_actor.actors.scheduling.offers.backoff import OfferBackoff
+from mesos_actor.actors.scheduling.offers.workers import workers_of
+from mesos_actor.actors.scheduling.preemption.search import Cause, PreemptionPlan, PreemptionSearch
+from mesos_actor.actors.scheduling.queue.demand import Preferences
+from mesos_actor.actors.scheduling.queue.nodes import DEFAULT_WEIGHT_MILLI, QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import Meter
+from mesos_actor.actors.scheduling.queue.role_tree import MILLIONTHS
+from mesos_actor.actors.scheduling.queue.usage import UsageKey
+from mesos_actor.actors.scheduling.quota_rules import user_limit_text
+from mesos_actor.actors.scheduling.request import NEVER_US, HostSpec, Peers, Request, Window, slots_of
+from mesos_actor.actors.scheduling.room import ALL_SLOTS, Load, Room
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.actors.scheduling.timeline import Booking, end_of
+from mesos_actor.actors.scheduling.vectors import Vector
 
 __all__ = [
     "ALL_SLOTS",

@@ -15,26 +15,26 @@ from operator import add, sub
 
 from msgspec.structs import replace
 
-from ...protocol.errors import InternalError
-from ...protocol.ids import AgentId, FrameworkId, Role
-from ...protocol.messages.quotas import Quota
-from ...protocol.messages.values import Demand, KeptRoom, Task
-from ...protocol.resources.bundle import Attributes, Resources
-from ...protocol.resources.ranges import Ranges
-from .elastic import count_elastic_work
-from .explanations import Explainer
-from .facts import HostFacts
-from .forecast import Forecaster
-from .gathering import Gatherer
-from .host import Claim, Host
-from .offers import run
-from .offers.allocation import Allocation, Refusal
-from .preemption.search import Cause, PreemptionPlan
-from .queue.demand import PendingDemand, Preferences
-from .queue.nodes import FrameworkState, QueueEntry, RoleNode
-from .request import HostSpec
-from .self_check import check_state
-from .state import SchedulingState
+from mesos_actor.actors.scheduling.elastic import count_elastic_work
+from mesos_actor.actors.scheduling.explanations import Explainer
+from mesos_actor.actors.scheduling.facts import HostFacts
+from mesos_actor.actors.scheduling.forecast import Forecaster
+from mesos_actor.actors.scheduling.gathering import Gatherer
+from mesos_actor.actors.scheduling.host import Claim, Host
+from mesos_actor.actors.scheduling.offers import run
+from mesos_actor.actors.scheduling.offers.allocation import Allocation, Refusal
+from mesos_actor.actors.scheduling.preemption.search import Cause, PreemptionPlan
+from mesos_actor.actors.scheduling.queue.demand import PendingDemand, Preferences
+from mesos_actor.actors.scheduling.queue.nodes import FrameworkState, QueueEntry, RoleNode
+from mesos_actor.actors.scheduling.request import HostSpec
+from mesos_actor.actors.scheduling.self_check import check_state
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.protocol.errors import InternalError
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
+from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.messages.values import Demand, KeptRoom, Task
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from mesos_actor.protocol.resources.ranges import Ranges
 
 DECLINED_US = 600 * 1_000_000
 """No start is planned on a declined agent for this long after the filter, or it would be emptied again and again."""

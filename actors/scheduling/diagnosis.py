@@ -20,21 +20,21 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from .fit import Misfit, fit
-from .host import Host
-from .planning import alternatives
-from .plans import PlannedStart
-from .queue.demand import PendingDemand
-from .queue.nodes import QueueEntry
-from .queue.quota_book import Meter
-from .request import Need, Peers
-from .room import Room
-from .snapshot import Search, Snapshot
-from .timeline import Booking, Packing, Timeline
-from .vectors import contains
+from mesos_actor.actors.scheduling.fit import Misfit, fit
+from mesos_actor.actors.scheduling.host import Host
+from mesos_actor.actors.scheduling.planning import alternatives
+from mesos_actor.actors.scheduling.plans import PlannedStart
+from mesos_actor.actors.scheduling.queue.demand import PendingDemand
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import Meter
+from mesos_actor.actors.scheduling.request import Need, Peers
+from mesos_actor.actors.scheduling.room import Room
+from mesos_actor.actors.scheduling.snapshot import Search, Snapshot
+from mesos_actor.actors.scheduling.timeline import Booking, Packing, Timeline
+from mesos_actor.actors.scheduling.vectors import contains
 
 if TYPE_CHECKING:
-    from ...protocol.rows.queue import WaitReason
+    from mesos_actor.protocol.rows.queue import WaitReason
 
 HOPELESS = ("unfit", "unavailable", "occupied", "declined")
 """The reasons that waiting for a turn does not remove."""

@@ -21,12 +21,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from operator import add, sub
 
-from .queue.nodes import InnerNode, Node, QueueEntry
-from .queue.quota_book import QuotaAccount
-from .queue.role_tree import RoleTree
-from .queue.trial_quotas import TrialQuotas
-from .state import SchedulingState
-from .vectors import Vector
+from mesos_actor.actors.scheduling.queue.nodes import InnerNode, Node, QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import QuotaAccount
+from mesos_actor.actors.scheduling.queue.role_tree import RoleTree
+from mesos_actor.actors.scheduling.queue.trial_quotas import TrialQuotas
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.actors.scheduling.vectors import Vector
 
 MAX_RIVALS = 32
 """At each level of the tree, a turn is passed to at most this many roles or users."""

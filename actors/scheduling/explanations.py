@@ -7,19 +7,19 @@ from functools import cached_property
 from itertools import islice
 from typing import NamedTuple
 
-from ...protocol.ids import id_number
-from .fit import Fit, Misfit, describe_misfit, fit
-from .gathering import Gatherer
-from .host import Bundle, Host
-from .offers.allocation import Refusal
-from .offers.backfill import beside
-from .queue.demand import PendingDemand
-from .queue.nodes import QueueEntry
-from .quota_rules import quota_text
-from .request import Request
-from .room import Room
-from .state import SchedulingState, Withheld
-from .vectors import contains
+from mesos_actor.actors.scheduling.fit import Fit, Misfit, describe_misfit, fit
+from mesos_actor.actors.scheduling.gathering import Gatherer
+from mesos_actor.actors.scheduling.host import Bundle, Host
+from mesos_actor.actors.scheduling.offers.allocation import Refusal
+from mesos_actor.actors.scheduling.offers.backfill import beside
+from mesos_actor.actors.scheduling.queue.demand import PendingDemand
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.quota_rules import quota_text
+from mesos_actor.actors.scheduling.request import Request
+from mesos_actor.actors.scheduling.room import Room
+from mesos_actor.actors.scheduling.state import SchedulingState, Withheld
+from mesos_actor.actors.scheduling.vectors import contains
+from mesos_actor.protocol.ids import id_number
 
 MAX_EXPLAINED = 10
 """Of the demands for which a host has room, those that are examined further."""

@@ -8,13 +8,13 @@ from typing import Literal
 
 import msgspec
 
-from ...protocol.ids import Address, AgentId
-from ...protocol.messages.values import AgentInfo, Demand
-from ...protocol.resources.bundle import Attributes, Resources
-from ...protocol.resources.ranges import Ranges
-from .queue.nodes import QueueEntry
-from .request import HostSpec, Window
-from .room import Load
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.request import HostSpec, Window
+from mesos_actor.actors.scheduling.room import Load
+from mesos_actor.protocol.ids import Address, AgentId
+from mesos_actor.protocol.messages.values import AgentInfo, Demand
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from mesos_actor.protocol.resources.ranges import Ranges
 
 
 class Occupant(msgspec.Struct, eq=False):

@@ -15,10 +15,10 @@ from typing import TypeVar
 
 import msgspec
 
-from ...protocol.resources import ranges
-from ..constraints import Constraint, Operator
-from .request import NEVER_US, NOWHERE, HostSpec, Peers, Request, Window
-from .room import ALL_SLOTS, Room
+from mesos_actor.actors.constraints import Constraint, Operator
+from mesos_actor.actors.scheduling.request import NEVER_US, NOWHERE, HostSpec, Peers, Request, Window
+from mesos_actor.actors.scheduling.room import ALL_SLOTS, Room
+from mesos_actor.protocol.resources import ranges
 
 H = TypeVar("H")
 

@@ -22,24 +22,24 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.durations import MAX_DURATION_MS
-from ...protocol.ids import FrameworkId, id_number
-from .diagnosis import HOPELESS, Diagnoser, Diagnosis, is_at_limit
-from .facts import Occupant
-from .host import Host
-from .order import FrozenQueue
-from .planning import Planner, end_by_limit_us
-from .plans import PlannedStart
-from .queue.demand import PendingDemand
-from .queue.nodes import QueueEntry, UserNode
-from .request import NEVER_US, Need
-from .snapshot import Search, Snapshot
-from .state import SchedulingState
-from .timeline import Booking, Timeline, end_of
-from .vectors import Vector
+from mesos_actor.actors.scheduling.diagnosis import HOPELESS, Diagnoser, Diagnosis, is_at_limit
+from mesos_actor.actors.scheduling.facts import Occupant
+from mesos_actor.actors.scheduling.host import Host
+from mesos_actor.actors.scheduling.order import FrozenQueue
+from mesos_actor.actors.scheduling.planning import Planner, end_by_limit_us
+from mesos_actor.actors.scheduling.plans import PlannedStart
+from mesos_actor.actors.scheduling.queue.demand import PendingDemand
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry, UserNode
+from mesos_actor.actors.scheduling.request import NEVER_US, Need
+from mesos_actor.actors.scheduling.snapshot import Search, Snapshot
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.actors.scheduling.timeline import Booking, Timeline, end_of
+from mesos_actor.actors.scheduling.vectors import Vector
+from mesos_actor.protocol.durations import MAX_DURATION_MS
+from mesos_actor.protocol.ids import FrameworkId, id_number
 
 if TYPE_CHECKING:
-    from ...protocol.rows.queue import WaitReason
+    from mesos_actor.protocol.rows.queue import WaitReason
 
 WORK_PER_PORTION = 2_500
 """What one turn of the leader spends on a forecast, apart from finishing one host or one job. A unit is about 6 us."""

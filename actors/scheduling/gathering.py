@@ -17,19 +17,19 @@ from itertools import islice
 from operator import add, sub
 from typing import NamedTuple
 
-from ...protocol.messages.values import Task
-from ...protocol.resources.bundle import Resources
-from .elastic import is_owed
-from .facts import Occupant
-from .guests import CREDIT_PER_HOST, FIRST_CREDIT, MAX_CREDIT, Gathering, Guest
-from .host import NOTHING, Bundle, Host, trimmed, within_spare
-from .plans import is_owed_before, is_running_service, max_age_us
-from .queue.nodes import Node, QueueEntry
-from .queue.quota_book import UNLIMITED, Meter
-from .queue.role_tree import MILLIONTHS
-from .queue.trial_quotas import TrialQuotas
-from .state import SchedulingState
-from .vectors import Vector, contains
+from mesos_actor.actors.scheduling.elastic import is_owed
+from mesos_actor.actors.scheduling.facts import Occupant
+from mesos_actor.actors.scheduling.guests import CREDIT_PER_HOST, FIRST_CREDIT, MAX_CREDIT, Gathering, Guest
+from mesos_actor.actors.scheduling.host import NOTHING, Bundle, Host, trimmed, within_spare
+from mesos_actor.actors.scheduling.plans import is_owed_before, is_running_service, max_age_us
+from mesos_actor.actors.scheduling.queue.nodes import Node, QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import UNLIMITED, Meter
+from mesos_actor.actors.scheduling.queue.role_tree import MILLIONTHS
+from mesos_actor.actors.scheduling.queue.trial_quotas import TrialQuotas
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.actors.scheduling.vectors import Vector, contains
+from mesos_actor.protocol.messages.values import Task
+from mesos_actor.protocol.resources.bundle import Resources
 
 ANSWER_US = 15_000_000
 """The time in which an offer goes round the frameworks that decline it."""

@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import msgspec
 
-from ...protocol.resources.bundle import Resources
-from .host import Host
-from .queue.nodes import Node, QueueEntry
-from .queue.role_tree import MILLIONTHS, RoleTree
-from .vectors import Vector
+from mesos_actor.actors.scheduling.host import Host
+from mesos_actor.actors.scheduling.queue.nodes import Node, QueueEntry
+from mesos_actor.actors.scheduling.queue.role_tree import MILLIONTHS, RoleTree
+from mesos_actor.actors.scheduling.vectors import Vector
+from mesos_actor.protocol.resources.bundle import Resources
 
 PAUSE_FACTOR = 20
 """After a guess in vain, guesses pause for so long that they keep less than one part in this many of the cluster."""

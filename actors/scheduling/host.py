@@ -13,16 +13,16 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.errors import InternalError
-from ...protocol.ids import AgentId
-from ...protocol.resources import ranges
-from ...protocol.resources.bundle import Resource, Resources
-from ...protocol.resources.bundle import total as sum_of
-from ...protocol.resources.details import REVOCABLE
-from .queue.nodes import QueueEntry
-from .request import HostSpec
-from .room import ALL_SLOTS, Load, Room
-from .vectors import Kinds, Vector
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.request import HostSpec
+from mesos_actor.actors.scheduling.room import ALL_SLOTS, Load, Room
+from mesos_actor.actors.scheduling.vectors import Kinds, Vector
+from mesos_actor.protocol.errors import InternalError
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.resources.bundle import total as sum_of
+from mesos_actor.protocol.resources.details import REVOCABLE
 
 Bundle: TypeAlias = tuple[Resources, Vector]
 NOTHING = Resources()

@@ -15,15 +15,15 @@ from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
-from ...protocol.ids import AgentId
-from ...protocol.messages.values import KeptRoom
-from ...protocol.resources.bundle import Resources
-from ...protocol.resources.details import REVOCABLE
-from ...protocol.resources.ranges import Ranges
-from .host import NOTHING, Claim, Host, only_ports, trimmed
-from .queue.nodes import QueueEntry
-from .queue.role_tree import RoleTree
-from .vectors import Kinds
+from mesos_actor.actors.scheduling.host import NOTHING, Claim, Host, only_ports, trimmed
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.queue.role_tree import RoleTree
+from mesos_actor.actors.scheduling.vectors import Kinds
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.values import KeptRoom
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.details import REVOCABLE
+from mesos_actor.protocol.resources.ranges import Ranges
 
 MAX_UNUSED_US = 600 * 1_000_000
 """A room is given up if its copy is due for this long, and does not start although the host takes tasks."""

@@ -20,8 +20,8 @@ from typing import Protocol, TypeVar
 
 import msgspec
 
-from ...protocol.ids import AgentId
-from ..constraints import Constraint, Operator, Site
+from mesos_actor.actors.constraints import Constraint, Operator, Site
+from mesos_actor.protocol.ids import AgentId
 
 WORK_PER_CHECK = 10_000
 """Bounds one call of `check`. A unit is the look at one host, and takes at most about 2 us."""

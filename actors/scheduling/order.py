@@ -9,11 +9,11 @@ from heapq import heappop, heapreplace
 from itertools import chain, takewhile
 from operator import add, is_not
 
-from .queue.nodes import InnerNode, JobQueue, Node, QueueEntry, RoleNode, SortKey
-from .queue.quota_book import QuotaAccount
-from .quota_rules import OwedRoles, counts_towards_guarantee
-from .state import SchedulingState
-from .vectors import Vector
+from mesos_actor.actors.scheduling.queue.nodes import InnerNode, JobQueue, Node, QueueEntry, RoleNode, SortKey
+from mesos_actor.actors.scheduling.queue.quota_book import QuotaAccount
+from mesos_actor.actors.scheduling.quota_rules import OwedRoles, counts_towards_guarantee
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.actors.scheduling.vectors import Vector
 
 Sizes = Mapping[QueueEntry, Vector]
 """The jobs to be ordered, each with all that it waits for."""

@@ -20,19 +20,19 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from operator import add, attrgetter, sub
 
-from ...protocol.validation.time_limits import FREE_GRACE_MS
-from .facts import Occupant
-from .gathering import Gatherer
-from .host import Host
-from .plans import PlannedStart, max_age_us
-from .queue.demand import PendingDemand
-from .queue.nodes import QueueEntry
-from .queue.quota_book import UNLIMITED, QuotaAccount
-from .request import NEVER_US, Need
-from .room import Load, Room
-from .snapshot import Search, Snapshot
-from .timeline import SIMULTANEOUS_US, SOMEDAY_US, Booking, Release, Timeline
-from .vectors import FIRST_SPECIAL_INDEX, Vector, contains
+from mesos_actor.actors.scheduling.facts import Occupant
+from mesos_actor.actors.scheduling.gathering import Gatherer
+from mesos_actor.actors.scheduling.host import Host
+from mesos_actor.actors.scheduling.plans import PlannedStart, max_age_us
+from mesos_actor.actors.scheduling.queue.demand import PendingDemand
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import UNLIMITED, QuotaAccount
+from mesos_actor.actors.scheduling.request import NEVER_US, Need
+from mesos_actor.actors.scheduling.room import Load, Room
+from mesos_actor.actors.scheduling.snapshot import Search, Snapshot
+from mesos_actor.actors.scheduling.timeline import SIMULTANEOUS_US, SOMEDAY_US, Booking, Release, Timeline
+from mesos_actor.actors.scheduling.vectors import FIRST_SPECIAL_INDEX, Vector, contains
+from mesos_actor.protocol.validation.time_limits import FREE_GRACE_MS
 
 MAX_SHAPES_TRIED = 4
 """Of a job with tasks of several sizes, the first that can ever fit is planned, if it is among this many."""

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import msgspec
 
-from .facts import HostFacts
-from .host import Host
-from .queue.demand import UNLIMITED_BATCH_US
-from .queue.nodes import QueueEntry
-from .queue.quota_book import Meter
-from .quota_rules import counts_towards_guarantee
-from .room import Load, Room
-from .vectors import Vector
+from mesos_actor.actors.scheduling.facts import HostFacts
+from mesos_actor.actors.scheduling.host import Host
+from mesos_actor.actors.scheduling.queue.demand import UNLIMITED_BATCH_US
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import Meter
+from mesos_actor.actors.scheduling.quota_rules import counts_towards_guarantee
+from mesos_actor.actors.scheduling.room import Load, Room
+from mesos_actor.actors.scheduling.vectors import Vector
 
 MIN_DOUBTFUL_US = 5 * 60 * 1_000_000
 

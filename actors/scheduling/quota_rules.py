@@ -5,14 +5,14 @@ from __future__ import annotations
 from bisect import insort
 from collections.abc import Iterable
 
-from ...protocol.resources.bundle import Resource, Resources
-from ...protocol.resources.details import REVOCABLE
-from ...protocol.resources.text import amount_text
-from .host import Bundle, Host, with_amounts
-from .queue.nodes import QueueEntry, RoleNode
-from .queue.quota_book import Charges, Meter, QuotaAccount, QuotaBook
-from .queue.role_tree import RoleTree
-from .vectors import Kinds, Vector
+from mesos_actor.actors.scheduling.host import Bundle, Host, with_amounts
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry, RoleNode
+from mesos_actor.actors.scheduling.queue.quota_book import Charges, Meter, QuotaAccount, QuotaBook
+from mesos_actor.actors.scheduling.queue.role_tree import RoleTree
+from mesos_actor.actors.scheduling.vectors import Kinds, Vector
+from mesos_actor.protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.resources.details import REVOCABLE
+from mesos_actor.protocol.resources.text import amount_text
 
 ESSENTIAL = (0, 1)
 """The places of cpus and mem. An offer that a quota leaves without one of them is not made: no task could use it."""

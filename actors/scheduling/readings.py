@@ -16,10 +16,10 @@ from operator import add
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.resources.bundle import total
-from .facts import HostFacts, Occupant
-from .host import Host
-from .vectors import Vector
+from mesos_actor.actors.scheduling.facts import HostFacts, Occupant
+from mesos_actor.actors.scheduling.host import Host
+from mesos_actor.actors.scheduling.vectors import Vector
+from mesos_actor.protocol.resources.bundle import total
 
 READ_PER_PLAN = 3_000
 MAX_OUTDATED_US = 10_000_000

@@ -8,15 +8,15 @@ from collections.abc import Callable
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import AgentId, host_of
-from ...protocol.messages.values import AgentInfo, Demand
-from ...protocol.resources import ranges
-from ...protocol.resources.bundle import Resources
-from ...protocol.resources.ranges import Ranges
-from ..constraints import Constraint, Site, built_in_attributes, parse_constraint
-from .matching import MatchingHosts
-from .room import ALL_SLOTS, Load, Room
-from .vectors import Kinds, Vector
+from mesos_actor.actors.constraints import Constraint, Site, built_in_attributes, parse_constraint
+from mesos_actor.actors.scheduling.matching import MatchingHosts
+from mesos_actor.actors.scheduling.room import ALL_SLOTS, Load, Room
+from mesos_actor.actors.scheduling.vectors import Kinds, Vector
+from mesos_actor.protocol.ids import AgentId, host_of
+from mesos_actor.protocol.messages.values import AgentInfo, Demand
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.ranges import Ranges
 
 NEVER_US = 1 << 100
 NOWHERE = 1 << 200

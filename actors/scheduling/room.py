@@ -10,10 +10,10 @@ from operator import add, sub
 
 import msgspec
 
-from ...protocol.resources import ranges
-from ...protocol.resources.bundle import Resources
-from ...protocol.resources.ranges import Ranges
-from .vectors import Kinds, Vector
+from mesos_actor.actors.scheduling.vectors import Kinds, Vector
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.ranges import Ranges
 
 ALL_SLOTS = 1 << 30
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from operator import add
 
-from ...protocol.resources.bundle import total as sum_of
-from .host import Host
-from .queue.nodes import InnerNode, QueueEntry, RoleNode
-from .queue.quota_book import QuotaBook
-from .queue.role_tree import RoleTree
-from .quota_rules import idle_charges
-from .state import SchedulingState
-from .vectors import Vector
+from mesos_actor.actors.scheduling.host import Host
+from mesos_actor.actors.scheduling.queue.nodes import InnerNode, QueueEntry, RoleNode
+from mesos_actor.actors.scheduling.queue.quota_book import QuotaBook
+from mesos_actor.actors.scheduling.queue.role_tree import RoleTree
+from mesos_actor.actors.scheduling.quota_rules import idle_charges
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.actors.scheduling.vectors import Vector
+from mesos_actor.protocol.resources.bundle import total as sum_of
 
 
 def check_state(state: SchedulingState) -> None:

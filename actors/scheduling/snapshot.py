@@ -8,18 +8,18 @@ from operator import add
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.resources import ranges
-from .facts import Occupant
-from .fit import fit
-from .host import Claim, Host
-from .matching import LOOKUPS_PER_WORK
-from .queue.demand import PendingDemand
-from .queue.nodes import QueueEntry
-from .queue.trial_quotas import TrialQuotas
-from .request import Need, Request, Window, slots_of
-from .room import Load
-from .state import SchedulingState
-from .vectors import Vector
+from mesos_actor.actors.scheduling.facts import Occupant
+from mesos_actor.actors.scheduling.fit import fit
+from mesos_actor.actors.scheduling.host import Claim, Host
+from mesos_actor.actors.scheduling.matching import LOOKUPS_PER_WORK
+from mesos_actor.actors.scheduling.queue.demand import PendingDemand
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.queue.trial_quotas import TrialQuotas
+from mesos_actor.actors.scheduling.request import Need, Request, Window, slots_of
+from mesos_actor.actors.scheduling.room import Load
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.actors.scheduling.vectors import Vector
+from mesos_actor.protocol.resources import ranges
 
 
 class HostView(msgspec.Struct, gc=False):

@@ -14,30 +14,30 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from ...protocol.ids import AgentId, FrameworkId, Role
-from ...protocol.messages.quotas import Quota
-from ...protocol.messages.values import Demand
-from ...protocol.resources import ranges
-from ...protocol.resources.bundle import Resources
-from ...protocol.resources.details import REVOCABLE
-from ..constraints import Constraint
-from .facts import HostFacts, Occupant
-from .fit import Misfit, fit
-from .guests import GatheringBook
-from .host import Bundle, Claim, Host
-from .kept_rooms import KeptRooms
-from .matching import MatchingHosts
-from .plans import PlannedStart
-from .queue.demand import Preferences
-from .queue.filters import FilterBook
-from .queue.nodes import FrameworkState, QueueEntry, Waiting
-from .queue.quota_book import UNLIMITED, QuotaAccount, QuotaBook
-from .queue.role_tree import MILLIONTHS, RoleTree
-from .quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
-from .readings import HostReadings
-from .request import Peers, Request
-from .room import ALL_SLOTS, Room
-from .vectors import Kinds, Vector, contains
+from mesos_actor.actors.constraints import Constraint
+from mesos_actor.actors.scheduling.facts import HostFacts, Occupant
+from mesos_actor.actors.scheduling.fit import Misfit, fit
+from mesos_actor.actors.scheduling.guests import GatheringBook
+from mesos_actor.actors.scheduling.host import Bundle, Claim, Host
+from mesos_actor.actors.scheduling.kept_rooms import KeptRooms
+from mesos_actor.actors.scheduling.matching import MatchingHosts
+from mesos_actor.actors.scheduling.plans import PlannedStart
+from mesos_actor.actors.scheduling.queue.demand import Preferences
+from mesos_actor.actors.scheduling.queue.filters import FilterBook
+from mesos_actor.actors.scheduling.queue.nodes import FrameworkState, QueueEntry, Waiting
+from mesos_actor.actors.scheduling.queue.quota_book import UNLIMITED, QuotaAccount, QuotaBook
+from mesos_actor.actors.scheduling.queue.role_tree import MILLIONTHS, RoleTree
+from mesos_actor.actors.scheduling.quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
+from mesos_actor.actors.scheduling.readings import HostReadings
+from mesos_actor.actors.scheduling.request import Peers, Request
+from mesos_actor.actors.scheduling.room import ALL_SLOTS, Room
+from mesos_actor.actors.scheduling.vectors import Kinds, Vector, contains
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
+from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.details import REVOCABLE
 
 MIN_ALLOCATABLE_MILLICPUS = 10
 MIN_ALLOCATABLE_MEM_MILLI = 32_000

@@ -21,14 +21,14 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from .facts import Occupant
-from .fit import fit, orders_to_try
-from .host import NOTHING, Host
-from .queue.nodes import QueueEntry
-from .queue.quota_book import UNLIMITED, QuotaAccount
-from .request import NEVER_US, Need, Peers, Window
-from .room import Load, Room
-from .snapshot import Search, Snapshot
+from mesos_actor.actors.scheduling.facts import Occupant
+from mesos_actor.actors.scheduling.fit import fit, orders_to_try
+from mesos_actor.actors.scheduling.host import NOTHING, Host
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import UNLIMITED, QuotaAccount
+from mesos_actor.actors.scheduling.request import NEVER_US, Need, Peers, Window
+from mesos_actor.actors.scheduling.room import Load, Room
+from mesos_actor.actors.scheduling.snapshot import Search, Snapshot
 
 SOMEDAY_US = 1 << 80
 SIMULTANEOUS_US = 2_000_000

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from operator import ge
 from typing import TypeAlias
 
-from ...protocol.resources.bundle import Resource, Resources
-from ...protocol.resources.details import REVOCABLE
+from mesos_actor.protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.resources.details import REVOCABLE
 
 Vector: TypeAlias = tuple[int, ...]
 """Thousandths of each scalar kind over all roles, in the order of `Kinds.index`."""

@@ -14,15 +14,15 @@ from collections.abc import Sequence
 
 import msgspec
 
-from ...protocol.ids import FrameworkId, TaskId, is_sidecar
-from ...protocol.messages.values import KeptRoom
-from ...protocol.ownership import DRAIN, PREEMPTION
-from ...protocol.task_state import TaskState
-from ..actor import SECOND_US, Context
-from ..composition import on_event, timer
-from ..leader_state.entries import FrameworkEntry, TaskEntry
-from ..leader_state.term_tables import TermPart, TermTables
-from ..master_parts.offers import Offers
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.leader_state.entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.protocol.ids import FrameworkId, TaskId, is_sidecar
+from mesos_actor.protocol.messages.values import KeptRoom
+from mesos_actor.protocol.ownership import DRAIN, PREEMPTION
+from mesos_actor.protocol.task_state import TaskState
 
 CHECK_US = SECOND_US
 ANSWER_CHECKS = 2

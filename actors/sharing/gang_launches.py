@@ -8,18 +8,18 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ...protocol import environment
-from ...protocol.ids import host_of
-from ...protocol.messages.bounds import MAX_GANG_TASKS
-from ...protocol.messages.scheduler import Accept, AcceptGang
-from ...protocol.messages.values import Launch, Task
-from ...protocol.senders import Sender
-from ...protocol.task_state import Reason, TaskState
-from ..actor import Context, handles
-from ..leader_state.entries import FrameworkEntry
-from ..leader_state.offer_table import offers_error
-from ..leader_state.term_tables import TermPart, TermTables
-from ..master_parts.launches import Launches
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.offer_table import offers_error
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.launches import Launches
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.ids import host_of
+from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
+from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang
+from mesos_actor.protocol.messages.values import Launch, Task
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 MAX_ADDED_BYTES = 4 << 20
 """The lists of addresses in all tasks for one agent, which must fit in a message."""

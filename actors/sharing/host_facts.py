@@ -8,20 +8,20 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol.ids import AgentId, TaskId, group_of, is_sidecar
-from ...protocol.messages.jobs import claimed_properties, is_batch
-from ...protocol.messages.values import Demand
-from ...protocol.ownership import PREEMPTION
-from ...protocol.resources import ranges
-from ...protocol.resources.bundle import Attributes, Resources, total
-from ...protocol.task_state import TaskState
-from ..actor import Context
-from ..inspection.consumption import consumption
-from ..leader_state.entries import AgentEntry, TaskEntry
-from ..leader_state.term_tables import TermTables
-from ..scheduling import NEVER_US, HostFacts, HostSpec, Load, Occupant, QueueEntry, Window, slots_of
-from ..settings import MasterSettings
-from .victim_costs import BudgetedCosts
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.inspection.consumption import consumption
+from mesos_actor.actors.leader_state.entries import AgentEntry, TaskEntry
+from mesos_actor.actors.leader_state.term_tables import TermTables
+from mesos_actor.actors.scheduling import NEVER_US, HostFacts, HostSpec, Load, Occupant, QueueEntry, Window, slots_of
+from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.actors.sharing.victim_costs import BudgetedCosts
+from mesos_actor.protocol.ids import AgentId, TaskId, group_of, is_sidecar
+from mesos_actor.protocol.messages.jobs import claimed_properties, is_batch
+from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.ownership import PREEMPTION
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Attributes, Resources, total
+from mesos_actor.protocol.task_state import TaskState
 
 MAX_EXAMINED_OFFERS = 100
 SUSPECT_STREAK = 3

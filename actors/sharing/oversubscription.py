@@ -12,17 +12,17 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Mapping
 
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import Usage
-from ...protocol.ownership import PREEMPTION
-from ...protocol.resources.bundle import MIB, MILLI, Resource, Resources
-from ...protocol.resources.details import REVOCABLE
-from ..actor import Context
-from ..agent_parts.client_requests import ClientRequests
-from ..agent_parts.task_kills import TaskKills
-from ..agent_parts.workload import Executor, TaskRun, Workload
-from ..composition import timer
-from ..settings import AgentSettings
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.agent_parts.client_requests import ClientRequests
+from mesos_actor.actors.agent_parts.task_kills import TaskKills
+from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import Usage
+from mesos_actor.protocol.ownership import PREEMPTION
+from mesos_actor.protocol.resources.bundle import MIB, MILLI, Resource, Resources
+from mesos_actor.protocol.resources.details import REVOCABLE
 
 KINDS = ("cpus", "mem")
 INTERVAL_US = 2_000_000

@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from itertools import islice
 
-from ...protocol.ids import FrameworkId
-from ...protocol.messages.registry import Committed, PastUseRecord, ProposalRefused, SetPastUse
-from ..actor import SECOND_US, Context
-from ..composition import after_commit, after_refusal, on_event, recovers, timer
-from ..leader_state.registry_client import Operation, RegistryClient
-from ..leader_state.term_tables import TermPart, TermTables
-from ..scheduling import UsageKey
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import after_commit, after_refusal, on_event, recovers, timer
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.scheduling import UsageKey
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.registry import Committed, PastUseRecord, ProposalRefused, SetPastUse
 
 WHOLE = 10**15
 """The whole cluster, in the record's unit."""

@@ -15,21 +15,21 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...protocol.ids import AgentId, FrameworkId
-from ...protocol.messages.agents import ShutdownExecutor
-from ...protocol.messages.scheduler import VoluntaryStop
-from ...protocol.ownership import PREEMPTION
-from ...protocol.resources.bundle import Resources
-from ..actor import SECOND_US, Context
-from ..composition import timer
-from ..leader_state.entries import AgentEntry, ExecutorEntry, TaskEntry
-from ..leader_state.term_tables import TermPart, TermTables
-from ..master_parts.kills import Kills
-from ..master_parts.offers import CLAIMS_PASS_US, Offers
-from ..master_parts.voluntary_stops import VoluntaryStops
-from ..scheduling import Cause, Claim, Host, PreemptionPlan, PreemptionSearch, QueueEntry, Vector
-from .host_facts import sidecars_on
-from .victim_costs import minimum_for
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.entries import AgentEntry, ExecutorEntry, TaskEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.kills import Kills
+from mesos_actor.actors.master_parts.offers import CLAIMS_PASS_US, Offers
+from mesos_actor.actors.master_parts.voluntary_stops import VoluntaryStops
+from mesos_actor.actors.scheduling import Cause, Claim, Host, PreemptionPlan, PreemptionSearch, QueueEntry, Vector
+from mesos_actor.actors.sharing.host_facts import sidecars_on
+from mesos_actor.actors.sharing.victim_costs import minimum_for
+from mesos_actor.protocol.ids import AgentId, FrameworkId
+from mesos_actor.protocol.messages.agents import ShutdownExecutor
+from mesos_actor.protocol.messages.scheduler import VoluntaryStop
+from mesos_actor.protocol.ownership import PREEMPTION
+from mesos_actor.protocol.resources.bundle import Resources
 
 VICTIMS_PER_PASS = 2_000
 """The victims of one preemption that a pass asks to end. More would delay the leader's heartbeats."""

@@ -9,19 +9,27 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ...protocol.access import Access
-from ...protocol.ids import Address, Role
-from ...protocol.messages.quotas import Quota, UpdateQuotas
-from ...protocol.messages.registry import Committed, QuotaRecord, SetQuotas, read_key
-from ...protocol.senders import Sender
-from ...protocol.validation.access import unused_role_error
-from ...protocol.validation.quotas import INVALID, amounts_text, excess, lineage, overcommitment, update_error, updated
-from ..actor import Context, handles
-from ..composition import after_commit, recovers, timer
-from ..inspection.consumption import capacity, consumed
-from ..leader_state.registry_client import Operation, RegistryClient, request_of
-from ..leader_state.term_tables import TermPart, TermTables
-from ..master_parts.offers import Offers
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit, recovers, timer
+from mesos_actor.actors.inspection.consumption import capacity, consumed
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.ids import Address, Role
+from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
+from mesos_actor.protocol.messages.registry import Committed, QuotaRecord, SetQuotas, read_key
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.access import unused_role_error
+from mesos_actor.protocol.validation.quotas import (
+    INVALID,
+    amounts_text,
+    excess,
+    lineage,
+    overcommitment,
+    update_error,
+    updated,
+)
 
 RECOVERY_CHECK_US = 50_000
 """Interval at which a new leader checks whether all agents have reported their tasks."""

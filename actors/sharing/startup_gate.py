@@ -12,17 +12,17 @@ from functools import cached_property
 from operator import ge
 from typing import NamedTuple
 
-from ...protocol.ids import AgentId, FrameworkId
-from ...protocol.messages.jobs import Pending
-from ...protocol.messages.registry import AgentRecord
-from ...protocol.messages.values import Demand
-from ..actor import SECOND_US, Context
-from ..composition import on_event, timer
-from ..leader_state.disruption_budget import is_ready
-from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..leader_state.term_tables import TermPart, TermTables
-from ..master_parts.offers import Offers
-from ..scheduling import HostSpec, Request, fit
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.leader_state.disruption_budget import is_ready
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.scheduling import HostSpec, Request, fit
+from mesos_actor.protocol.ids import AgentId, FrameworkId
+from mesos_actor.protocol.messages.jobs import Pending
+from mesos_actor.protocol.messages.registry import AgentRecord
+from mesos_actor.protocol.messages.values import Demand
 
 MAX_HOLD_US = 30 * SECOND_US
 PASS_US = 250_000

@@ -6,26 +6,26 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from itertools import islice
 
-from ...protocol.access import Access
-from ...protocol.ids import Address, id_number
-from ...protocol.messages.access import ApplyTeams, Teams
-from ...protocol.messages.clients import Needs
-from ...protocol.messages.registry import AccessRecord, Committed, SetTeams, TimeLimitsRecord, WeightRecord
-from ...protocol.messages.scheduler import OperationResult
-from ...protocol.messages.values import Demand
-from ...protocol.senders import Sender
-from ...protocol.validation.access import make_teams, quota_changes, teams_error
-from ..access.authorizer import Authorizer
-from ..actor import Context, handles
-from ..composition import after_commit
-from ..inspection.queries import Candidate, View, number_position
-from ..leader_state.cluster_state import ClusterState
-from ..leader_state.registry_client import Operation, request_of
-from ..leader_state.term_tables import TermPart, TermTables
-from ..master_parts.operators import Operators
-from ..problems.obstacles import Obstacle, limit_obstacle
-from .quotas import Quotas
-from .time_limits import TimeLimits
+from mesos_actor.actors.access.authorizer import Authorizer
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit
+from mesos_actor.actors.inspection.queries import Candidate, View, number_position
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.registry_client import Operation, request_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.operators import Operators
+from mesos_actor.actors.problems.obstacles import Obstacle, limit_obstacle
+from mesos_actor.actors.sharing.quotas import Quotas
+from mesos_actor.actors.sharing.time_limits import TimeLimits
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.ids import Address, id_number
+from mesos_actor.protocol.messages.access import ApplyTeams, Teams
+from mesos_actor.protocol.messages.clients import Needs
+from mesos_actor.protocol.messages.registry import AccessRecord, Committed, SetTeams, TimeLimitsRecord, WeightRecord
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.access import make_teams, quota_changes, teams_error
 
 MAX_BLOCKED_JOBS = 20
 """How many a dry run names."""

@@ -10,24 +10,24 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, role_error
-from ...protocol.messages.clients import Needs, TimeRequest
-from ...protocol.messages.quotas import UpdateTimeLimit
-from ...protocol.messages.registry import Committed, PutTimeLimit, TimeLimitsRecord
-from ...protocol.senders import Sender
-from ...protocol.validation.time_limits import exceeds, excess_text
-from ..actor import Context, handles
-from ..composition import after_commit, recovers
-from ..inspection.queries import Candidate, View, are_hosts_checked, number_position, postpone
-from ..leader_state.entries import FrameworkEntry
-from ..leader_state.registry_client import Operation, RegistryClient, request_of
-from ..leader_state.term_tables import TermPart, TermTables
-from ..master_parts.offers import Offers
-from ..master_parts.operators import Operators
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit, recovers
+from mesos_actor.actors.inspection.queries import Candidate, View, are_hosts_checked, number_position, postpone
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.operators import Operators
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, role_error
+from mesos_actor.protocol.messages.clients import Needs, TimeRequest
+from mesos_actor.protocol.messages.quotas import UpdateTimeLimit
+from mesos_actor.protocol.messages.registry import Committed, PutTimeLimit, TimeLimitsRecord
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.time_limits import exceeds, excess_text
 
 if TYPE_CHECKING:
-    from ...protocol.rows.cluster import TimeLimitRow
+    from mesos_actor.protocol.rows.cluster import TimeLimitRow
 
 
 class TimeLimits(TermPart):

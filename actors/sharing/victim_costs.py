@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ...protocol.ids import FrameworkId, TaskId
-from ..leader_state.cluster_state import ClusterState
-from ..leader_state.disruption_budget import DisruptionBudget, is_ready, minimum_of
-from ..leader_state.entries import TaskEntry
-from ..scheduling import Cost, Occupant, VictimCosts
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.disruption_budget import DisruptionBudget, is_ready, minimum_of
+from mesos_actor.actors.leader_state.entries import TaskEntry
+from mesos_actor.actors.scheduling import Cost, Occupant, VictimCosts
+from mesos_actor.protocol.ids import FrameworkId, TaskId
 
 
 def minimum_for(cluster: ClusterState, victim: Occupant, *, is_elastic: bool) -> int:

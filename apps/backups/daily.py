@@ -10,15 +10,15 @@ from pathlib import Path
 
 import msgspec
 
-from ...protocol.errors import MesosActorError, Unavailable
-from ...protocol.messages.history import HistoryRows
-from ...raft.backup import decode_backup
-from ...runtime.client import Client
-from ...runtime.connection import Connection
-from ...runtime.registry_client import read_registry
-from .file import BackupWriter, replacing
-from .history import fetch_history
-from .port import BackupPlan
+from mesos_actor.apps.backups.file import BackupWriter, replacing
+from mesos_actor.apps.backups.history import fetch_history
+from mesos_actor.apps.backups.port import BackupPlan
+from mesos_actor.protocol.errors import MesosActorError, Unavailable
+from mesos_actor.protocol.messages.history import HistoryRows
+from mesos_actor.raft.backup import decode_backup
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.registry_client import read_registry
 
 TIMEOUT_S = 60.0
 PARTIAL_SUFFIX = "-no-history.json"

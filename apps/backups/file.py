@@ -22,10 +22,10 @@ from typing import BinaryIO
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.history import HistoryRows
-from ...protocol.messages.raft import MAX_BACKUP_BYTES
-from ...raft.backup import Backup, decode_backup
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.history import HistoryRows
+from mesos_actor.protocol.messages.raft import MAX_BACKUP_BYTES
+from mesos_actor.raft.backup import Backup, decode_backup
 
 _END_OF_REGISTRY = b"]}\n"
 _START_OF_HISTORY = b'],"history":[\n'

@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterable
 from contextlib import closing
 from pathlib import Path
 
-from ...features.history.shell.database import FILE
-from ...features.history.shell.store import HistoryStore
-from ...protocol.errors import StorageError, Unavailable
-from ...protocol.ids import Address
-from ...protocol.messages.history import ExportedHistory, ExportHistory, HistoryRows
-from ...protocol.messages.scheduler import Refused
-from ...runtime.client import ASK_AGAIN_S, Client, new_id
+from mesos_actor.features.history.shell.database import FILE
+from mesos_actor.features.history.shell.store import HistoryStore
+from mesos_actor.protocol.errors import StorageError, Unavailable
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.history import ExportedHistory, ExportHistory, HistoryRows
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.runtime.client import ASK_AGAIN_S, Client, new_id
 
 CATCH_UP_PAUSE_S = 0.1
 _WITHOUT = "`mesos-actor registry export --no-history` saves the rest"

@@ -12,12 +12,12 @@ from collections.abc import Callable
 
 import msgspec
 
-from ...actors.actor import SECOND_US
-from ...protocol.ids import Address, Principal, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import ReportCondition
-from ...protocol.messages.history import DAY_US
-from ...protocol.ports import Outlet
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol.ids import Address, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.history import DAY_US
+from mesos_actor.protocol.ports import Outlet
 
 TICK_US = 2 * SECOND_US
 RETRY_US = 300 * SECOND_US

@@ -3,7 +3,7 @@
 import gc
 import sys
 
-from ..resident.front import SERVED, hand_over
+from mesos_actor.apps.resident.front import SERVED, hand_over
 
 GC_AFTER = 100_000
 """New objects between two garbage collections. A start makes fewer, and nearly all of them stay in use."""
@@ -45,7 +45,7 @@ def run_to_the_end() -> int:
 def run_here() -> None:
     """Run the command of `sys.argv` in this process, and exit. Lost output is reported in one line, and changes the
     status only for commands whose sole job is to print."""
-    from ...runtime.standard_streams import OutputLost, prepare
+    from mesos_actor.runtime.standard_streams import OutputLost, prepare
 
     gc.set_threshold(GC_AFTER)
     prepare()
@@ -70,11 +70,11 @@ def _run(arguments: list[str]) -> None:
 
         print(f"mesos-actor {__version__}")
         return
-    from ...runtime import progress
+    from mesos_actor.runtime import progress
 
     progress.enable()
     import_msgspec()
-    from .app import run
+    from mesos_actor.apps.cli.app import run
 
     run(arguments)
 

@@ -6,16 +6,16 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, Option
 
-from ...features.job_client.shell import jobs
-from ...features.jobs.summary import submitted_kind
-from ...protocol.errors import InvalidInput, NotFound
-from ...runtime.connection import Connection, new_id
-from ..terminal.listing import listing
-from .options import CLUSTER, AsJson, Subcommands
-from .output import Column, Row, note, print_rows
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
+from mesos_actor.apps.cli.output import Column, Row, note, print_rows
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.job_client.shell import jobs
+from mesos_actor.features.jobs.summary import submitted_kind
+from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.runtime.connection import Connection, new_id
 
 if TYPE_CHECKING:
-    from ...protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 
 Namespace = Annotated[str, Option(help="Only this namespace: its name, or the id of its job.")]
@@ -48,7 +48,7 @@ def stop(
     cluster: Connection = CLUSTER,
 ) -> None:
     """End an actor for good, and delete its persisted state. To restart it instead, `kill` its task."""
-    from ...features.user_actors.frames import Stop
+    from mesos_actor.features.user_actors.frames import Stop
 
     found = [row["framework_id"] for row in _actors(cluster, namespace) if row["name"] == name]
     if not found:

@@ -14,14 +14,14 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from ...runtime.progress import notices_to
-from ..resident.front import OFF_VARIABLE
-from ..terminal.signatures import Command
-from .commands import COMMANDS, command_of
-from .exit_status import Exit, exit_on_error
-from .options import COMPLETE_VARIABLE, HAS_DASHES, Subcommands, with_connection_options
-from .output import fail, note
-from .plain_values import convert_plainly, skip_absent_help
+from mesos_actor.apps.cli.commands import COMMANDS, command_of
+from mesos_actor.apps.cli.exit_status import Exit, exit_on_error
+from mesos_actor.apps.cli.options import COMPLETE_VARIABLE, HAS_DASHES, Subcommands, with_connection_options
+from mesos_actor.apps.cli.output import fail, note
+from mesos_actor.apps.cli.plain_values import convert_plainly, skip_absent_help
+from mesos_actor.apps.resident.front import OFF_VARIABLE
+from mesos_actor.apps.terminal.signatures import Command
+from mesos_actor.runtime.progress import notices_to
 
 CLIENT_VARIABLES = {
     *("MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE", "MESOS_ACTOR_CONTEXT"),
@@ -65,12 +65,12 @@ class _Program(_PlainHelp, TyperGroup):
     """`mesos-actor` itself. It lists its commands from their table, so that it need not build them."""
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
-        from .guidance.help_pages import write_overview
+        from mesos_actor.apps.cli.guidance.help_pages import write_overview
 
         write_overview(ctx, formatter)
 
     def shell_complete(self, ctx: Any, incomplete: str) -> list[Any]:
-        from .completion import complete_command
+        from mesos_actor.apps.cli.completion import complete_command
 
         if incomplete.startswith("-"):
             return super().shell_complete(ctx, incomplete)
@@ -93,7 +93,7 @@ class _Subcommands(_PlainHelp, TyperGroup):
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
-        from .guidance.help_pages import write_subcommands
+        from mesos_actor.apps.cli.guidance.help_pages import write_subcommands
 
         write_subcommands(self.commands, formatter)
 
@@ -106,7 +106,7 @@ class _Leaf(_PlainHelp, TyperCommand):
         return super().parse_args(ctx, args)
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
-        from .guidance.help_pages import write_parameters
+        from mesos_actor.apps.cli.guidance.help_pages import write_parameters
 
         write_parameters(ctx, formatter)
 
@@ -130,7 +130,7 @@ def _root(
     version: Annotated[bool, typer.Option("--version", "-V", help="Print the version and exit.")] = False,
 ) -> None:
     if version:
-        from .guidance.about import print_version
+        from mesos_actor.apps.cli.guidance.about import print_version
 
         print_version()
         raise typer.Exit
@@ -165,7 +165,7 @@ def _check_environment() -> None:
     if "MESOS_CONTAINER_ID" in os.environ:  # in a task, where agents and schedulers set others with our prefix
         return
     if any(name.startswith("MESOS_ACTOR_") and name not in CLIENT_VARIABLES for name in os.environ):
-        from ..daemon.config import known_variables
+        from mesos_actor.apps.daemon.config import known_variables
 
         known_variables(os.environ)
 
@@ -180,7 +180,7 @@ def _invoke(words: list[str]) -> None:
         if ended.exit_code:
             sys.exit(ended.exit_code)
     except _TYPER_ERROR as error:
-        from .guidance.guesses import answer_guess
+        from mesos_actor.apps.cli.guidance.guesses import answer_guess
 
         # The message names the option; the usual usage block would distract from it.
         fail(answer_guess(words) or error.format_message(), error.exit_code)
@@ -189,7 +189,7 @@ def _invoke(words: list[str]) -> None:
 def run(arguments: list[str]) -> None:
     """Run one command line; ends the process with its status."""
     if COMPLETE_VARIABLE in os.environ:
-        from .completion import complete_line
+        from mesos_actor.apps.cli.completion import complete_line
 
         complete_line(command_tree())
 

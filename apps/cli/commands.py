@@ -5,8 +5,8 @@ from __future__ import annotations
 import importlib
 from typing import NamedTuple
 
-from ..terminal.signatures import Command
-from .options import Subcommands
+from mesos_actor.apps.cli.options import Subcommands
+from mesos_actor.apps.terminal.signatures import Command
 
 
 class CommandEntry(NamedTuple):

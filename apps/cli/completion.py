@@ -15,10 +15,10 @@ from typer import Argument, BadParameter
 from typer.completion import completion_init, get_completion_script  # type: ignore[attr-defined]
 from typer.core import TyperGroup
 
-from ...protocol.errors import MesosActorError
-from ...runtime.connection import Connection
-from ..terminal.table import RowT
-from .options import COMPLETE_VARIABLE
+from mesos_actor.apps.cli.options import COMPLETE_VARIABLE
+from mesos_actor.apps.terminal.table import RowT
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.runtime.connection import Connection
 
 if TYPE_CHECKING or BadParameter.__module__.startswith("typer."):
     from typer._click.shell_completion import CompletionItem
@@ -26,10 +26,10 @@ else:  # older releases of Typer have no copy of Click
     from click.shell_completion import CompletionItem
 
 if TYPE_CHECKING:
-    from ...protocol.rows.cluster import RoleRow
-    from ...protocol.rows.hosts import HostRow
-    from ...protocol.rows.jobs import JobRow
-    from ...protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.cluster import RoleRow
+    from mesos_actor.protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 TIMEOUT_S = 1.5
@@ -137,7 +137,7 @@ def add_completion(command: Any, top: str) -> None:
 def _complete(sources: tuple[CompletionSource, ...], given: dict[str, Any], begun: str) -> list[CompletionItem]:
     import asyncio
 
-    from ...runtime.client import Client
+    from mesos_actor.runtime.client import Client
 
     names: set[str] = set()
 

@@ -8,11 +8,11 @@ from typing import Annotated
 
 from typer import Argument
 
-from ...runtime import credentials
-from ...runtime.config_values import name_of
-from ...runtime.credentials import CONTEXT_VARIABLE, LOCAL_CONTEXT
-from .options import AsJson, Subcommands
-from .output import Column, fail, print_rows
+from mesos_actor.apps.cli.options import AsJson, Subcommands
+from mesos_actor.apps.cli.output import Column, fail, print_rows
+from mesos_actor.runtime import credentials
+from mesos_actor.runtime.config_values import name_of
+from mesos_actor.runtime.credentials import CONTEXT_VARIABLE, LOCAL_CONTEXT
 
 Name = Annotated[str, Argument(metavar="NAME", help="A name from `context list`.")]
 CONTEXTS = (

@@ -7,18 +7,18 @@ from typing import Annotated
 
 from typer import Argument
 
-from ...features.job_client.shell import jobs
-from ...features.jobs.shell.names import find_live_job
-from ...features.jobs.summary import RESTORE_ADVICE
-from ...protocol import instructions
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import FrameworkId, id_number
-from ...protocol.messages.scheduler import Teardown
-from ...protocol.task_state import HELD_BY_RESTORE, state_of_outcome
-from ...runtime.connection import Connection, new_id
-from ..terminal.listing import listing
-from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Subcommands
-from .output import Column, Row, fail, note, print_applied, print_rows
+from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Subcommands
+from mesos_actor.apps.cli.output import Column, Row, fail, note, print_applied, print_rows
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.job_client.shell import jobs
+from mesos_actor.features.jobs.shell.names import find_live_job
+from mesos_actor.features.jobs.summary import RESTORE_ADVICE
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId, id_number
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.task_state import HELD_BY_RESTORE, state_of_outcome
+from mesos_actor.runtime.connection import Connection, new_id
 
 Name = Annotated[str, Argument(help="The cron job's name or number.")]
 CRON_JOBS = (
@@ -62,8 +62,8 @@ def apply(
       name = "build"
       command = ["python3", "/srv/report.py"]
     """
-    from ...features.job_client.shell.cron_jobs import apply_cron_job
-    from ...features.job_client.shell.job_file import JobFile
+    from mesos_actor.features.job_client.shell.cron_jobs import apply_cron_job
+    from mesos_actor.features.job_client.shell.job_file import JobFile
 
     print_applied(apply_cron_job(cluster, JobFile(file), role))
 

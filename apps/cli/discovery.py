@@ -11,13 +11,13 @@ from typing import Annotated
 import msgspec
 from typer import Argument, Option
 
-from ...actors.endpoint_list import Endpoint
-from ...features.dns.shell.endpoints import read_endpoints, refreshed, watch_endpoints
-from ...features.jobs.shell.names import find_job
-from ...runtime.client import Client
-from ...runtime.connection import Connection
-from .options import CLUSTER, AsJson, number_option, seconds, whole
-from .output import Column, Row, note, print_rows
+from mesos_actor.actors.endpoint_list import Endpoint
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, number_option, seconds, whole
+from mesos_actor.apps.cli.output import Column, Row, note, print_rows
+from mesos_actor.features.dns.shell.endpoints import read_endpoints, refreshed, watch_endpoints
+from mesos_actor.features.jobs.shell.names import find_job
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
 
 COLUMNS = (
     Column("ADDRESS", "address"),
@@ -81,8 +81,8 @@ def dns(
     SERVICE.mesos has A and AAAA records, and _SERVICE._tcp.mesos has SRV records with the ports. 0.SERVICE.mesos
     is one copy, and all.SERVICE.mesos every copy, ready or not.
     """
-    from ...features.dns.shell.endpoints import EndpointCache
-    from ...features.dns.shell.server import Zone, serving
+    from mesos_actor.features.dns.shell.endpoints import EndpointCache
+    from mesos_actor.features.dns.shell.server import Zone, serving
 
     async def serve(client: Client) -> None:
         cache = EndpointCache(partial(refreshed, client), lambda text: note(f"mesos-actor: {text}"))

@@ -15,20 +15,20 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from typer import BadParameter, Option
 
-from ...features.jobs.shell.names import job_id
-from ...protocol.durations import duration_ms
-from ...protocol.errors import InvalidInput, Unavailable
-from ...protocol.ids import id_number
-from ...runtime.client import Client
-from ...runtime.connection import Connection
-from ...runtime.moments import parse_moment
-from ..terminal.style import PLAIN, Style, colour_of
-from ..terminal.table import INDENT
-from .options import CLUSTER, OnlyJob, choice
-from .output import Row, note, printable
+from mesos_actor.apps.cli.options import CLUSTER, OnlyJob, choice
+from mesos_actor.apps.cli.output import Row, note, printable
+from mesos_actor.apps.terminal.style import PLAIN, Style, colour_of
+from mesos_actor.apps.terminal.table import INDENT
+from mesos_actor.features.jobs.shell.names import job_id
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.moments import parse_moment
 
 if TYPE_CHECKING:
-    from ...protocol.rows.explanations import HostHolder
+    from mesos_actor.protocol.rows.explanations import HostHolder
 
 
 POLL_S = 0.3
@@ -52,7 +52,7 @@ def events(
 ) -> None:
     """List the cluster's events: changes of masters, hosts and jobs, and tasks that did not finish, with their
     causes."""
-    from ...protocol.messages.events import TOPIC_OF
+    from mesos_actor.protocol.messages.events import TOPIC_OF
 
     kinds = {*TOPIC_OF, *(kind.partition("-")[0] for kind in TOPIC_OF)}
     by_word = {_shown_kind(known): known for known in kinds}

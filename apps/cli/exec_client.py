@@ -13,7 +13,12 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, Option
 
-from ...features.commands.shell.exec_session import (
+from mesos_actor.apps.cli.exit_status import Exit
+from mesos_actor.apps.cli.file_transfer import Filter, output_filter
+from mesos_actor.apps.cli.options import CLUSTER, JobOrTask, OfJob, Raw, TaskName, number_option
+from mesos_actor.apps.cli.output import fail, note
+from mesos_actor.apps.terminal.cells import printable
+from mesos_actor.features.commands.shell.exec_session import (
     SIGNALS,
     DetachKeys,
     ExecSession,
@@ -22,33 +27,28 @@ from ...features.commands.shell.exec_session import (
     window,
     write_output,
 )
-from ...features.commands.shell.ssh.config import SUFFIX, config_text
-from ...features.jobs.shell.lookup import label
-from ...features.jobs.shell.names import find_job, find_task, resolve, restore_case
-from ...features.jobs.shell.orders import signal_number
-from ...features.jobs.shell.tasks import JobTarget, chosen_tasks, tasks_of
-from ...features.jobs.summary import count_waiting, has_ended, instance_of, state_of
-from ...protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
-from ...protocol.ids import is_sidecar
-from ...protocol.messages.exec_sessions import (
+from mesos_actor.features.commands.shell.ssh.config import SUFFIX, config_text
+from mesos_actor.features.jobs.shell.lookup import label
+from mesos_actor.features.jobs.shell.names import find_job, find_task, resolve, restore_case
+from mesos_actor.features.jobs.shell.orders import signal_number
+from mesos_actor.features.jobs.shell.tasks import JobTarget, chosen_tasks, tasks_of
+from mesos_actor.features.jobs.summary import count_waiting, has_ended, instance_of, state_of
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.ids import is_sidecar
+from mesos_actor.protocol.messages.exec_sessions import (
     AttachContainer,
     ControlExec,
     StartExec,
 )
-from ...protocol.messages.values import Command
-from ...protocol.task_state import TERMINAL, TaskState
-from ...runtime.agent_client import agent_of, send_signal
-from ...runtime.client import Client, new_id
-from ...runtime.connection import Connection
-from ...runtime.loop_signals import loop_signals
-from ..terminal.cells import printable
-from .exit_status import Exit
-from .file_transfer import Filter, output_filter
-from .options import CLUSTER, JobOrTask, OfJob, Raw, TaskName, number_option
-from .output import fail, note
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.runtime.agent_client import agent_of, send_signal
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.loop_signals import loop_signals
 
 if TYPE_CHECKING:
-    from ...protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 LOOK_S = 2.0
 """How often ssh asks about a job that waits."""
@@ -119,7 +119,7 @@ def forward_command(
     Forwarding needs only the masters' port, and the same rights as `exec`. When the copy is replaced or moves, new
     connections go to the new copy. Every user of this machine can connect to the address.
     """
-    from ...features.commands.shell.forwarding import Forwarder
+    from mesos_actor.features.commands.shell.forwarding import Forwarder
 
     async def serve(client: Client) -> None:
         target = await resolve(client, name, job, exact=True)
@@ -157,7 +157,7 @@ def ssh_proxy_command(
     """Wait until a job runs, and serve SSH for it on standard input and output. ssh runs this; see `ssh-config`."""
     if os.isatty(0):
         raise InvalidInput("only ssh runs this command; set that up with: mesos-actor ssh-config >> ~/.ssh/config")
-    from ...features.commands.shell.ssh.server import serve_standard_streams
+    from mesos_actor.features.commands.shell.ssh.server import serve_standard_streams
 
     async def serve(client: Client) -> None:
         task = await _wait_for_task(client, address.removesuffix(SUFFIX))
@@ -197,7 +197,7 @@ async def _wait_for_task(client: Client, name: str) -> TaskRow:
 
 async def _waiting_reason(client: Client, target: JobTarget) -> str:
     """Raises NotFound if the target is an instance that has ended or does not exist."""
-    from .views.why_view import waiting_reason
+    from mesos_actor.apps.cli.views.why_view import waiting_reason
 
     job = await find_job(client, target.job["framework_id"])
     if target.part and "progress" in job and job["progress"]["running"] and not count_waiting(job["progress"]):

@@ -7,8 +7,8 @@ import enum
 import signal
 from collections.abc import Iterator
 
-from ...protocol.errors import ConfigError, InvalidInput, MesosActorError, NotFound, Unavailable
-from .output import fail
+from mesos_actor.apps.cli.output import fail
+from mesos_actor.protocol.errors import ConfigError, InvalidInput, MesosActorError, NotFound, Unavailable
 
 
 class Exit(enum.IntEnum):

@@ -8,16 +8,26 @@ from typing import Annotated
 from msgspec.structs import asdict
 from typer import Argument, Option
 
-from ...features.job_client.shell.results import copy_from_job
-from ...features.jobs.shell.names import resolve
-from ...protocol.durations import FAILOVER_TIMEOUT_S
-from ...runtime.agent_client import SandboxClient, check_path
-from ...runtime.client import Client
-from ...runtime.connection import Connection
-from ..terminal.listing import listing
-from .file_transfer import in_sandbox, print_file
-from .options import CLUSTER, AsJson, FailoverTimeout, JobOrTask, OfJob, Raw, Subcommands, TaskName, whole
-from .output import Column, age, print_rows, size
+from mesos_actor.apps.cli.file_transfer import in_sandbox, print_file
+from mesos_actor.apps.cli.options import (
+    CLUSTER,
+    AsJson,
+    FailoverTimeout,
+    JobOrTask,
+    OfJob,
+    Raw,
+    Subcommands,
+    TaskName,
+    whole,
+)
+from mesos_actor.apps.cli.output import Column, age, print_rows, size
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.job_client.shell.results import copy_from_job
+from mesos_actor.features.jobs.shell.names import resolve
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
+from mesos_actor.runtime.agent_client import SandboxClient, check_path
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
 
 COLUMNS = (
     Column("MODE", lambda row: stat.filemode(row["mode"])),

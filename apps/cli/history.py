@@ -10,20 +10,20 @@ from typing import Annotated, Any
 import msgspec
 from typer import Argument, Option
 
-from ...features.history.shell.spans import STEPS, spans, trace_id
-from ...features.jobs.shell.names import find_task, id_if_number
-from ...protocol.errors import InvalidInput, NotFound
-from ...protocol.ids import id_number
-from ...protocol.messages.history import QueryHistory, TaskHistory
-from ...runtime.client import Client, read_pages
-from ...runtime.connection import Connection, new_id
-from ...runtime.progress import activity
-from ..terminal.cells import Quantity, duration, number, printable, size
-from ..terminal.listing import listing
-from ..terminal.table import WIDE, Column, Row
-from .events import Since, Until, period_us
-from .options import SLOWEST_CLUSTER, AsJson, OfJob, TaskName, choice, number_option
-from .output import note, print_object, print_rows
+from mesos_actor.apps.cli.events import Since, Until, period_us
+from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, AsJson, OfJob, TaskName, choice, number_option
+from mesos_actor.apps.cli.output import note, print_object, print_rows
+from mesos_actor.apps.terminal.cells import Quantity, duration, number, printable, size
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.apps.terminal.table import WIDE, Column, Row
+from mesos_actor.features.history.shell.spans import STEPS, spans, trace_id
+from mesos_actor.features.jobs.shell.names import find_task, id_if_number
+from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.messages.history import QueryHistory, TaskHistory
+from mesos_actor.runtime.client import Client, read_pages
+from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.progress import activity
 
 TIMELINE_CELLS = 24
 HEADINGS = {
@@ -255,8 +255,8 @@ def read_history(cluster: Connection, query: QueryHistory, most: int, take: Call
 
 
 def _export(cluster: Connection, query: QueryHistory, most: int, target: str) -> None:
-    from ...features.history.shell.export import exporting
-    from ...features.history.shell.queries import column_types
+    from mesos_actor.features.history.shell.export import exporting
+    from mesos_actor.features.history.shell.queries import column_types
 
     sizes: list[int] = []
     with exporting(target, column_types(query)) as write:

@@ -14,10 +14,10 @@ from typing import Annotated, Any
 
 from typer import Argument, BadParameter, Context, Option
 
-from ...protocol.durations import exact_ms
-from ...protocol.errors import InvalidInput
-from ...runtime.connection import Connection
-from ..terminal.signatures import Command, keyword, parameters_of, set_parameters
+from mesos_actor.apps.terminal.signatures import Command, keyword, parameters_of, set_parameters
+from mesos_actor.protocol.durations import exact_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.connection import Connection
 
 COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
 """Set by the script that `mesos-actor completion` prints, when the shell requests completions."""
@@ -160,7 +160,7 @@ def _connection(context_name: str, **fields: Any) -> Connection:
     cluster = Connection(**fields)
     if not context_name:
         return cluster
-    from ...runtime.credentials import default_masters, existing_context, stored_masters
+    from mesos_actor.runtime.credentials import default_masters, existing_context, stored_masters
 
     if cluster.key_dir not in ("", os.environ.get("MESOS_ACTOR_KEY_DIR")):
         raise BadParameter("--context and --key-dir both name the keys; give one of them")

@@ -7,20 +7,20 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NoReturn
 
-from ...runtime.standard_streams import complain
-from ..terminal.cells import age as age
-from ..terminal.cells import printable as printable
-from ..terminal.cells import size as size
-from ..terminal.style import Style
-from ..terminal.table import VIEW, RowT, sorted_rows
-from ..terminal.table import Column as Column
-from ..terminal.table import Row as Row
-from ..terminal.table import table_lines as table_lines
+from mesos_actor.apps.terminal.cells import age as age
+from mesos_actor.apps.terminal.cells import printable as printable
+from mesos_actor.apps.terminal.cells import size as size
+from mesos_actor.apps.terminal.style import Style
+from mesos_actor.apps.terminal.table import VIEW, RowT, sorted_rows
+from mesos_actor.apps.terminal.table import Column as Column
+from mesos_actor.apps.terminal.table import Row as Row
+from mesos_actor.apps.terminal.table import table_lines as table_lines
+from mesos_actor.runtime.standard_streams import complain
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from ...protocol.rows.jobs import Applied
+    from mesos_actor.protocol.rows.jobs import Applied
 
 
 def print_rows(rows: Sequence[RowT], columns: Sequence[Column[RowT]], as_json: bool, empty: str) -> None:

@@ -7,13 +7,13 @@ from typing import Annotated
 
 from typer import BadParameter, Option
 
-from ...features.gateway.shell.credentials import new_secret
-from ...protocol.keys import LINK_VALID_MS, SESSION_VALID_MS, secret_digest
-from ...protocol.messages.access import SignIn
-from ...runtime.connection import Connection, new_id
-from ...runtime.credentials import credentials
-from .options import CLUSTER, number_option
-from .output import note
+from mesos_actor.apps.cli.options import CLUSTER, number_option
+from mesos_actor.apps.cli.output import note
+from mesos_actor.features.gateway.shell.credentials import new_secret
+from mesos_actor.protocol.keys import LINK_VALID_MS, SESSION_VALID_MS, secret_digest
+from mesos_actor.protocol.messages.access import SignIn
+from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.credentials import credentials
 
 DEFAULT_PORT = 8050
 
@@ -40,7 +40,7 @@ def page(
         return
 
     # Imported here, since --help and --link load this module too, and need no aiohttp.
-    from ...features.page.shell.process import serve
+    from mesos_actor.features.page.shell.process import serve
 
     def show(address: str) -> None:
         print(address, flush=True)

@@ -14,7 +14,7 @@ from typing import Annotated, Any, get_args, get_origin
 
 from typer import BadParameter
 
-from ..terminal.signatures import Command, parameters_of
+from mesos_actor.apps.terminal.signatures import Command, parameters_of
 
 Convert = Callable[[Any, Any], Any]
 """Typer's `process_value`: takes a context and a value, and returns what the command gets."""

@@ -8,8 +8,12 @@ from typing import Annotated
 
 from typer import Argument, Option
 
-from ...features.job_client.shell import jobs
-from ...features.job_client.shell.rollouts import (
+from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, OfJob, Subcommands, whole
+from mesos_actor.apps.cli.output import Column, Row, note, print_applied, print_rows, printable
+from mesos_actor.apps.terminal.cells import Quantity
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.job_client.shell import jobs
+from mesos_actor.features.job_client.shell.rollouts import (
     WantedVersion,
     instruct_service,
     live_services,
@@ -19,15 +23,11 @@ from ...features.job_client.shell.rollouts import (
     wait_until_updated,
     why_blocked,
 )
-from ...features.jobs.summary import instance_of, state_of
-from ...protocol import instructions
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import id_number
-from ...runtime.connection import Connection
-from ..terminal.cells import Quantity
-from ..terminal.listing import listing
-from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, OfJob, Subcommands, whole
-from .output import Column, Row, note, print_applied, print_rows, printable
+from mesos_actor.features.jobs.summary import instance_of, state_of
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.runtime.connection import Connection
 
 SERVICES = (
     Column("SERVICE", "name"),
@@ -78,8 +78,8 @@ def apply(
       cpus = 0.5
       ports = 1
     """
-    from ...features.job_client.shell.job_file import JobFile
-    from ...features.job_client.shell.services import apply_services
+    from mesos_actor.features.job_client.shell.job_file import JobFile
+    from mesos_actor.features.job_client.shell.services import apply_services
 
     for applied in apply_services(cluster, JobFile(file), role, wait=wait, dry_run=dry_run):
         print_applied(applied)
@@ -252,8 +252,8 @@ def import_file(
     """
     import tomli_w
 
-    from ...features.job_client.shell.local_files import read_file
-    from ...features.jobs.marathon import import_marathon
+    from mesos_actor.features.job_client.shell.local_files import read_file
+    from mesos_actor.features.jobs.marathon import import_marathon
 
     try:
         content, notes = import_marathon(json.loads(read_file(file)))

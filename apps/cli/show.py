@@ -7,26 +7,26 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 from typer import Argument, BadParameter, Option
 
-from ...features.jobs.shell.lookup import attempts_of, describe_horizon, read_forgotten
-from ...features.jobs.shell.names import agents_named, find_job, job_id, resolve
-from ...features.jobs.shell.tasks import JobTarget, tasks_of, without_rerun
-from ...features.jobs.summary import AGAIN_LABEL, has_ended, kind_of, state_of
-from ...protocol.errors import NotFound
-from ...protocol.task_state import JOB_STATES, TaskState, is_terminal
-from ...runtime.client import Client
-from ...runtime.connection import Connection
-from ..terminal.listing import Sort, listing, watchable
-from ..terminal.style import Style
-from ..terminal.table import View, sort_keys
-from .options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds_option
-from .output import fail, note, print_object, print_rows, printable
-from .views.columns import AGENTS, FRAMEWORKS, OFFERS, TASKS
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds_option
+from mesos_actor.apps.cli.output import fail, note, print_object, print_rows, printable
+from mesos_actor.apps.cli.views.columns import AGENTS, FRAMEWORKS, OFFERS, TASKS
+from mesos_actor.apps.terminal.listing import Sort, listing, watchable
+from mesos_actor.apps.terminal.style import Style
+from mesos_actor.apps.terminal.table import View, sort_keys
+from mesos_actor.features.jobs.shell.lookup import attempts_of, describe_horizon, read_forgotten
+from mesos_actor.features.jobs.shell.names import agents_named, find_job, job_id, resolve
+from mesos_actor.features.jobs.shell.tasks import JobTarget, tasks_of, without_rerun
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, has_ended, kind_of, state_of
+from mesos_actor.protocol.errors import NotFound
+from mesos_actor.protocol.task_state import JOB_STATES, TaskState, is_terminal
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
 
 if TYPE_CHECKING:
-    from ...features.jobs.report.record import JobReport
-    from ...protocol.rows.explanations import Explanation
-    from ...protocol.rows.jobs import JobRow
-    from ...protocol.rows.tasks import TaskRow
+    from mesos_actor.features.jobs.report.record import JobReport
+    from mesos_actor.protocol.rows.explanations import Explanation
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 MAX_ENDED = 20
@@ -88,8 +88,8 @@ def jobs(
 
     Example: mesos-actor jobs --mine --state failed --since 12h
     """
-    from ...features.jobs.shell.listing import JobSelection, list_jobs
-    from .views.job_view import JOBS, with_history
+    from mesos_actor.apps.cli.views.job_view import JOBS, with_history
+    from mesos_actor.features.jobs.shell.listing import JobSelection, list_jobs
 
     if mine and owner:
         raise BadParameter("--mine and --owner both choose the owner; leave one out")
@@ -119,7 +119,7 @@ def _period_us(since: str, until: str) -> tuple[int, int]:
 
     from datetime import datetime
 
-    from .events import period_us
+    from mesos_actor.apps.cli.events import period_us
 
     since_us, until_us = period_us(since, until, datetime.now())
     return max(0, since_us), max(1, round(until_us)) if until else 0
@@ -146,7 +146,7 @@ def show(
 
     Example: mesos-actor show sweep
     """
-    from .views.job_view import describe_job, describe_task, print_job, print_task
+    from mesos_actor.apps.cli.views.job_view import describe_job, describe_task, print_job, print_task
 
     if definition and as_json:
         raise BadParameter("--definition prints a job file; leave out --json")
@@ -168,7 +168,7 @@ def show(
 
 
 def _print_definition(cluster: Connection, job: "JobRow") -> None:
-    from ...features.job_client.shell.definitions import read_definition
+    from mesos_actor.features.job_client.shell.definitions import read_definition
 
     content = read_definition(cluster, job)
     if not sys.stdout.isatty():
@@ -259,7 +259,7 @@ def shares(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
     The lowest sum of SHARE and PAST USE, divided by WEIGHT, has rank 1: among sibling roles, and among a role's users.
     """
-    from .views.queue_view import SHARES
+    from mesos_actor.apps.cli.views.queue_view import SHARES
 
     print_rows(cluster.query("shares"), SHARES, as_json, "nobody has used the cluster")
 
@@ -287,7 +287,7 @@ def why(
     if as_json:
         print_rows(rows, (), as_json=True, empty="")
         return
-    from .views.why_view import print_answer
+    from mesos_actor.apps.cli.views.why_view import print_answer
 
     first = rows[0]
     report = _report_of_failures(cluster, first) if first["kind"] == "framework" else None
@@ -323,7 +323,7 @@ def _print_quiet_tasks(cluster: Connection, rows: "Sequence[Explanation]") -> No
     if not running:
         return
 
-    from .views.curve_view import describe_quiet_tasks
+    from mesos_actor.apps.cli.views.curve_view import describe_quiet_tasks
 
     for line in cluster.call(lambda client: describe_quiet_tasks(client, running)):
         print(line)
@@ -335,7 +335,7 @@ def _report_of_failures(cluster: Connection, job: "JobRow") -> "JobReport | None
     if is_untroubled and kind_of(job) != "service" and AGAIN_LABEL not in job["labels"]:
         return None
 
-    from ...features.jobs.shell.report import read_report
+    from mesos_actor.features.jobs.shell.report import read_report
 
     report = cluster.call(lambda client: read_report(client, job))
     return report if report.state == "failed" or any(group.state == "failed" for group in report.failures) else None
@@ -373,7 +373,7 @@ def top(
     cluster: Connection = CLUSTER,
 ) -> None:
     """A live view of the running tasks and what they use, busiest first. q or Ctrl-C ends it."""
-    from .views.top_view import COLUMNS, show_live, take_sample
+    from mesos_actor.apps.cli.views.top_view import COLUMNS, show_live, take_sample
 
     sort_keys(COLUMNS, sort)
     view = View(bool(output), sort)

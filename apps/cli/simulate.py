@@ -12,23 +12,23 @@ from typing import Annotated
 from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
 
-from ...protocol.errors import ConfigError
-from ...protocol.resources.bundle import Attributes
-from ...runtime.progress import activity
-from ...simulation.cluster.cluster import BrokenPromise
-from ...simulation.judge.promises import SLOW_CAUSES
-from ...simulation.runs import failure_report as diagram
-from ...simulation.runs import fuzzer
-from ...simulation.runs.failure_report import concerning, first_difference, tell
-from ...simulation.runs.fuzzer import Seen
-from ...simulation.runs.reach import format_missed, format_shares, measure_functions
-from ...simulation.runs.replay import DIRECTORY, read_replay
-from ...simulation.runs.shrink import LIMIT_S
-from ...simulation.runs.story import tell_story, tell_workload
-from ...simulation.runs.trial import Machine, Trial, TrialRun
-from .options import number_option, seconds_option
-from .output import note, write_file
-from .simulate_files import simulate_files
+from mesos_actor.apps.cli.options import number_option, seconds_option
+from mesos_actor.apps.cli.output import note, write_file
+from mesos_actor.apps.cli.simulate_files import simulate_files
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.resources.bundle import Attributes
+from mesos_actor.runtime.progress import activity
+from mesos_actor.simulation.cluster.cluster import BrokenPromise
+from mesos_actor.simulation.judge.promises import SLOW_CAUSES
+from mesos_actor.simulation.runs import failure_report as diagram
+from mesos_actor.simulation.runs import fuzzer
+from mesos_actor.simulation.runs.failure_report import concerning, first_difference, tell
+from mesos_actor.simulation.runs.fuzzer import Seen
+from mesos_actor.simulation.runs.reach import format_missed, format_shares, measure_functions
+from mesos_actor.simulation.runs.replay import DIRECTORY, read_replay
+from mesos_actor.simulation.runs.shrink import LIMIT_S
+from mesos_actor.simulation.runs.story import tell_story, tell_workload
+from mesos_actor.simulation.runs.trial import Machine, Trial, TrialRun
 
 TOLD_EVERY_S = 5.0
 MAX_JOBS = 256

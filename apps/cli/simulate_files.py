@@ -7,20 +7,20 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from ...features.job_client.shell.applying import read_source
-from ...features.job_client.shell.file_kinds import FileKind, kind_of_file
-from ...features.job_client.shell.local_files import checked_batch
-from ...features.job_client.shell.service_file import read_services
-from ...features.jobs.specs.cron import cron_spec
-from ...protocol.errors import InvalidInput
-from ...runtime.progress import activity
-from ...simulation.cluster.cluster import UnfitJob
-from ...simulation.drawing.bad_days import LENGTH_S, draw_bad_day, plan_calm_day
-from ...simulation.runs.harm import Harm, check_calm_day, measure_day
-from ...simulation.runs.replay import Replay
-from ...simulation.runs.story import tell_events
-from ...simulation.runs.trial import Machine, Trial, broken_by
-from .output import Column, fail, print_rows
+from mesos_actor.apps.cli.output import Column, fail, print_rows
+from mesos_actor.features.job_client.shell.applying import read_source
+from mesos_actor.features.job_client.shell.file_kinds import FileKind, kind_of_file
+from mesos_actor.features.job_client.shell.local_files import checked_batch
+from mesos_actor.features.job_client.shell.service_file import read_services
+from mesos_actor.features.jobs.specs.cron import cron_spec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.progress import activity
+from mesos_actor.simulation.cluster.cluster import UnfitJob
+from mesos_actor.simulation.drawing.bad_days import LENGTH_S, draw_bad_day, plan_calm_day
+from mesos_actor.simulation.runs.harm import Harm, check_calm_day, measure_day
+from mesos_actor.simulation.runs.replay import Replay
+from mesos_actor.simulation.runs.story import tell_events
+from mesos_actor.simulation.runs.trial import Machine, Trial, broken_by
 
 
 def simulate_files(paths: Sequence[Path], machines: list[Machine], task_s: float, seeds: range, output: Path) -> None:

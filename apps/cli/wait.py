@@ -13,25 +13,25 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 from typer import Argument, Option
 
-from ...features.job_client.shell.waiting import FirstLook, JobEnd, first_look, wait_for_jobs
-from ...features.jobs.shell.lookup import read_interruptions
-from ...features.jobs.shell.names import find_job
-from ...features.jobs.summary import kind_of, state_of
-from ...protocol.durations import FAILOVER_TIMEOUT_S
-from ...protocol.errors import MesosActorError
-from ...protocol.task_state import CANCELLED
-from ...runtime.client import Client
-from ...runtime.connection import Connection
-from ...runtime.progress import Activity, activity
-from ...runtime.standard_streams import say
-from .exit_status import Exit
-from .options import CLUSTER, AsJson, FailoverTimeout, seconds
-from .output import fail, note, printable
-from .views.columns import ends_in, progress_of
+from mesos_actor.apps.cli.exit_status import Exit
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, FailoverTimeout, seconds
+from mesos_actor.apps.cli.output import fail, note, printable
+from mesos_actor.apps.cli.views.columns import ends_in, progress_of
+from mesos_actor.features.job_client.shell.waiting import FirstLook, JobEnd, first_look, wait_for_jobs
+from mesos_actor.features.jobs.shell.lookup import read_interruptions
+from mesos_actor.features.jobs.shell.names import find_job
+from mesos_actor.features.jobs.summary import kind_of, state_of
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.task_state import CANCELLED
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import Activity, activity
+from mesos_actor.runtime.standard_streams import say
 
 if TYPE_CHECKING:
-    from ...features.jobs.report.record import JobReport
-    from ...protocol.rows.jobs import AwaitedJob, JobRow
+    from mesos_actor.features.jobs.report.record import JobReport
+    from mesos_actor.protocol.rows.jobs import AwaitedJob, JobRow
 
 REPORT_S = 10.0
 """Without a terminal, `wait` prints its progress after this time, and then at most so often, if it has changed."""
@@ -107,7 +107,7 @@ def _outcome_of(job: JobRow) -> str:
 def _report_of_failure(cluster: Connection, job: JobRow) -> JobReport | None:
     if state_of(job) != "failed":
         return None
-    from ...features.jobs.shell.report import read_report
+    from mesos_actor.features.jobs.shell.report import read_report
 
     try:
         return cluster.call(partial(read_report, job=job))

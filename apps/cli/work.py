@@ -8,13 +8,16 @@ from typing import TYPE_CHECKING, Annotated
 from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
 
-from ...features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
-from ...features.job_client.shell.jobs import instruct, read
-from ...features.jobs.shell.lookup import label
-from ...features.jobs.shell.names import find_task, resolve
-from ...features.jobs.shell.orders import move_to_top
-from ...features.jobs.shell.tasks import JobTarget, chosen_tasks
-from ...features.jobs.summary import (
+from mesos_actor.apps.cli.exit_status import Exit
+from mesos_actor.apps.cli.options import CLUSTER, OfJob, number_option, seconds_option
+from mesos_actor.apps.cli.output import fail, note, printable
+from mesos_actor.features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
+from mesos_actor.features.job_client.shell.jobs import instruct, read
+from mesos_actor.features.jobs.shell.lookup import label
+from mesos_actor.features.jobs.shell.names import find_task, resolve
+from mesos_actor.features.jobs.shell.orders import move_to_top
+from mesos_actor.features.jobs.shell.tasks import JobTarget, chosen_tasks
+from mesos_actor.features.jobs.summary import (
     RESTORE_ADVICE,
     has_ended,
     instance_of,
@@ -23,21 +26,18 @@ from ...features.jobs.summary import (
     state_of,
     submitted_kind,
 )
-from ...protocol import instructions
-from ...protocol.durations import duration_ms
-from ...protocol.ids import Role
-from ...protocol.messages.clients import KillByOperator, Needs, ReleaseRestored, TimeRequest
-from ...protocol.resources.bundle import Resources
-from ...protocol.task_state import HELD_BY_RESTORE
-from ...runtime.client import Client
-from ...runtime.connection import Connection, new_id
-from ...runtime.moments import unix_time_s
-from .exit_status import Exit
-from .options import CLUSTER, OfJob, number_option, seconds_option
-from .output import fail, note, printable
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.clients import KillByOperator, Needs, ReleaseRestored, TimeRequest
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import HELD_BY_RESTORE
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.moments import unix_time_s
 
 if TYPE_CHECKING:
-    from ...protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 
 def cancel(
@@ -205,8 +205,8 @@ def requeue(
 
 def _check_time_limit(cluster: Connection, job: JobRow, text: str) -> None:
     """Raise InvalidInput if the operator does not allow this limit for all groups of the batch."""
-    from ...features.jobs.shell.time_limits import ask_time_limit
-    from ...features.jobs.specs.jobs import batch_spec
+    from mesos_actor.features.jobs.shell.time_limits import ask_time_limit
+    from mesos_actor.features.jobs.specs.jobs import batch_spec
 
     limit_ms = duration_ms(text, "time_limit")
     request = TimeRequest(Needs(Role(job["roles"][0]), Resources()), limit_ms, framework_id=job["framework_id"])

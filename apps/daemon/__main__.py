@@ -3,8 +3,8 @@
 import json
 import sys
 
-from ...runtime.standard_streams import prepare
-from .startup import run
+from mesos_actor.apps.daemon.startup import run
+from mesos_actor.runtime.standard_streams import prepare
 
 if __name__ == "__main__":
     prepare()

@@ -7,17 +7,17 @@ import ipaddress
 import socket
 from collections.abc import Callable, Iterable, Iterator
 
-from ...protocol.errors import ConfigError
-from ...protocol.ids import Address, Principal, host_of, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import ReportCondition
-from ...protocol.ports import Outlet
-from ...protocol.validation.network import is_loopback
-from ...runtime.config_values import host_and_port
-from ...transport.routing.own_host import bracketed, is_own, source_towards
-from ...transport.routing.routes import known_addresses, split
-from ...transport.zmq import ZmqTransport
-from ...transport.zmq_links import is_dialable
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import Address, Principal, host_of, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.validation.network import is_loopback
+from mesos_actor.runtime.config_values import host_and_port
+from mesos_actor.transport.routing.own_host import bracketed, is_own, source_towards
+from mesos_actor.transport.routing.routes import known_addresses, split
+from mesos_actor.transport.zmq import ZmqTransport
+from mesos_actor.transport.zmq_links import is_dialable
 
 CHECK_S = 3.0
 CLAIMED_S = 15.0

@@ -15,53 +15,52 @@ from msgspec.structs import replace
 
 from mesos_actor import with_pmi
 from mesos_actor._version import __version__
-
-from ...actors.agent import Agent
-from ...features.curves.sampler import CurveSampler
-from ...features.history.accountant import Accountant
-from ...features.results.saver import Saver
-from ...features.results.shell.download import WorkdirsPort
-from ...features.results.workdirs import WorkdirRelay
-from ...features.slurm.shell.nodes.plain import plan_shortcut, plan_stand_in
-from ...features.slurm.shell.nodes.session import wrap_session
-from ...isolation.checks.factory import checks_port
-from ...isolation.composing import ComposingContainerizer, find, image_types_of
-from ...isolation.containerizer import Containerizer, ContainerizerConfig
-from ...isolation.devices.selection import GpuSelection
-from ...isolation.disk.sync import SyncPort
-from ...isolation.disk.volumes import VolumesPort, check_disks
-from ...isolation.exec_sessions.port import ExecPort
-from ...isolation.host_paths.rights import Hidden
-from ...isolation.host_resources import detect, measure
-from ...isolation.launcher.container import running_in
-from ...isolation.launcher.process_tree import boot_id
-from ...isolation.network.host_address import ClusterAddress
-from ...isolation.output.watch import BoundedOutput, OutputWatch
-from ...isolation.pipeline.fetch import Downloads, Sources
-from ...isolation.pipeline.template_port import TemplatesPort
-from ...isolation.privacy.secret_files import PrivacyCleanup
-from ...isolation.sandbox import FileSandbox
-from ...isolation.selection import Choice, choose, unenforced
-from ...isolation.transfer.port import TransfersPort
-from ...protocol import environment
-from ...protocol.errors import ConfigError, DiskFull, StorageError
-from ...protocol.ids import ContainerId, address, host_of
-from ...protocol.messages.values import OutputLimit
-from ...protocol.resources.bundle import Resources
-from ...runtime.config_values import master_addresses
-from ...runtime.credentials import contexts_dir, known_masters
-from ...runtime.logs import Log
-from ...runtime.loop import Runtime
-from ...runtime.store import NAMED, SqliteStore, StoreDamaged, lock_directory
-from ...runtime.work_directory import location_of
-from ...transport import master_list
-from ...transport.security import Keys, user_key_dir
-from ...transport.zmq import ZmqTransport
-from .agent_health import gpus_of, health_port
-from .agent_keys import KeysPort
-from .default_directory import shared_state_dir
-from .executor_keys import ExecutorKeys, KeyTrackingContainerizer
-from .start_config import StartConfig
+from mesos_actor.actors.agent import Agent
+from mesos_actor.apps.daemon.agent_health import gpus_of, health_port
+from mesos_actor.apps.daemon.agent_keys import KeysPort
+from mesos_actor.apps.daemon.default_directory import shared_state_dir
+from mesos_actor.apps.daemon.executor_keys import ExecutorKeys, KeyTrackingContainerizer
+from mesos_actor.apps.daemon.start_config import StartConfig
+from mesos_actor.features.curves.sampler import CurveSampler
+from mesos_actor.features.history.accountant import Accountant
+from mesos_actor.features.results.saver import Saver
+from mesos_actor.features.results.shell.download import WorkdirsPort
+from mesos_actor.features.results.workdirs import WorkdirRelay
+from mesos_actor.features.slurm.shell.nodes.plain import plan_shortcut, plan_stand_in
+from mesos_actor.features.slurm.shell.nodes.session import wrap_session
+from mesos_actor.isolation.checks.factory import checks_port
+from mesos_actor.isolation.composing import ComposingContainerizer, find, image_types_of
+from mesos_actor.isolation.containerizer import Containerizer, ContainerizerConfig
+from mesos_actor.isolation.devices.selection import GpuSelection
+from mesos_actor.isolation.disk.sync import SyncPort
+from mesos_actor.isolation.disk.volumes import VolumesPort, check_disks
+from mesos_actor.isolation.exec_sessions.port import ExecPort
+from mesos_actor.isolation.host_paths.rights import Hidden
+from mesos_actor.isolation.host_resources import detect, measure
+from mesos_actor.isolation.launcher.container import running_in
+from mesos_actor.isolation.launcher.process_tree import boot_id
+from mesos_actor.isolation.network.host_address import ClusterAddress
+from mesos_actor.isolation.output.watch import BoundedOutput, OutputWatch
+from mesos_actor.isolation.pipeline.fetch import Downloads, Sources
+from mesos_actor.isolation.pipeline.template_port import TemplatesPort
+from mesos_actor.isolation.privacy.secret_files import PrivacyCleanup
+from mesos_actor.isolation.sandbox import FileSandbox
+from mesos_actor.isolation.selection import Choice, choose, unenforced
+from mesos_actor.isolation.transfer.port import TransfersPort
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.errors import ConfigError, DiskFull, StorageError
+from mesos_actor.protocol.ids import ContainerId, address, host_of
+from mesos_actor.protocol.messages.values import OutputLimit
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.runtime.config_values import master_addresses
+from mesos_actor.runtime.credentials import contexts_dir, known_masters
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.loop import Runtime
+from mesos_actor.runtime.store import NAMED, SqliteStore, StoreDamaged, lock_directory
+from mesos_actor.runtime.work_directory import location_of
+from mesos_actor.transport import master_list
+from mesos_actor.transport.security import Keys, user_key_dir
+from mesos_actor.transport.zmq import ZmqTransport
 
 LOCK_ENDING = ".lock"
 CONTAINERIZERS_FILE = "containerizers"
@@ -112,12 +111,12 @@ def _set_aside(path: Path) -> None:
 
 
 if TYPE_CHECKING:
-    from .agent_http import AgentHttp
+    from mesos_actor.apps.daemon.agent_http import AgentHttp
 
 
 def isolation_of(config: StartConfig, has_master: bool) -> Choice:
     """Choose the task isolation. Raises ConfigError."""
-    from ...isolation.cgroups.host import find
+    from mesos_actor.isolation.cgroups.host import find
 
     missing = () if config.isolation == "process" else find(config.cgroup_root).missing
     # An ordinary user rarely has a cgroup to manage. Root, or whoever names a cgroup, expects limits.
@@ -169,7 +168,7 @@ class AgentAssembly:
             wrap_session=wrap_session,
         )
         if config.http:
-            from .agent_http import AgentHttp
+            from mesos_actor.apps.daemon.agent_http import AgentHttp
 
             self.http = AgentHttp(runtime, config, work_dir, keys, listen, self._executor_keys.valid)
         runtime.add_port("containerizer", KeyTrackingContainerizer(containers, self._executor_keys))
@@ -246,7 +245,7 @@ class AgentAssembly:
 
     def _containerizer(self, isolation: str, work_dir: Path, resources: Resources, gpus: GpuSelection) -> Containerizer:
         """Build the default containerizer together with any others that are configured. Raises ConfigError."""
-        from ...isolation.cgroups.cgroup import CgroupError
+        from mesos_actor.isolation.cgroups.cgroup import CgroupError
 
         settings = self.config.agent_settings()
         hidden = self._hidden(resources)
@@ -325,12 +324,12 @@ def _free_images(work_dir: Path, missing_bytes: int) -> bool:
     if not (work_dir / "images").exists():
         return False
 
-    from ...isolation.images.store import free_images
+    from mesos_actor.isolation.images.store import free_images
 
     return free_images(work_dir / "images", missing_bytes)
 
 
 def _free_environments(work_dir: Path, missing_bytes: int) -> bool:
-    from ...features.calls.shell.eviction import free_environments
+    from mesos_actor.features.calls.shell.eviction import free_environments
 
     return free_environments(work_dir, missing_bytes)

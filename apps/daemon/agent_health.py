@@ -7,19 +7,19 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from ...isolation.devices.selection import ASSIGNMENTS_DIRECTORY, GpuSelection
-from ...isolation.health.host import check_firewall, check_noexec, measure_host
-from ...isolation.health.interpreter import InterpreterCheck
-from ...isolation.health.port import BUILT_IN_INTERVAL_US, Check, HealthCheck, HealthPort, Meter
-from ...isolation.health.program import HealthProgram, on_daemon_thread
-from ...isolation.host_resources import visible_gpus
-from ...isolation.network.commands import NetworkHost
-from ...isolation.network.plan import NetworkPlan
-from ...isolation.pipeline.records import Assigned, ContainerRecords
-from ...protocol.messages.health import GPU_INTERVAL_US
-from ...protocol.resources.bundle import MILLI
-from ...runtime.config_values import refused
-from .start_config import StartConfig
+from mesos_actor.apps.daemon.start_config import StartConfig
+from mesos_actor.isolation.devices.selection import ASSIGNMENTS_DIRECTORY, GpuSelection
+from mesos_actor.isolation.health.host import check_firewall, check_noexec, measure_host
+from mesos_actor.isolation.health.interpreter import InterpreterCheck
+from mesos_actor.isolation.health.port import BUILT_IN_INTERVAL_US, Check, HealthCheck, HealthPort, Meter
+from mesos_actor.isolation.health.program import HealthProgram, on_daemon_thread
+from mesos_actor.isolation.host_resources import visible_gpus
+from mesos_actor.isolation.network.commands import NetworkHost
+from mesos_actor.isolation.network.plan import NetworkPlan
+from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
+from mesos_actor.protocol.messages.health import GPU_INTERVAL_US
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.runtime.config_values import refused
 
 
 class Gpus(NamedTuple):
@@ -56,7 +56,7 @@ def built_in_checks(config: StartConfig, work_dir: Path) -> list[Check]:
     checks: list[Check] = [partial(check_noexec, work_dir.absolute()), InterpreterCheck()]
     host = NetworkHost()
     if os.geteuid() == 0 and not host.missing():
-        from ...isolation.linux import network_key
+        from mesos_actor.isolation.linux import network_key
 
         plan = NetworkPlan(network_key(work_dir), config.container_subnet, host.has_ipv6())
         checks.append(partial(check_firewall, host, plan.prefix, plan.subnet))

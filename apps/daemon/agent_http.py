@@ -8,34 +8,34 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ...actors.agent import Agent
-from ...actors.settings import AgentSettings
-from ...features.curves.sampler import CurveSampler
-from ...features.gateway.shell.agent_server import AgentServer, ExecutorCredentials, KeysOf, executor_token
-from ...features.gateway.shell.credentials import Credentials
-from ...features.gateway.shell.fair_queue import FairQueue
-from ...features.gateway.shell.host import HostLoadPort
-from ...features.gateway.shell.socket_holders import SocketHolders
-from ...features.gateway.shell.tls import Tls
-from ...features.history.accountant import Accountant
-from ...features.mesos_api.http_agent import AgentApis
-from ...features.mesos_api.shell.libprocess_port import LibprocessPort
-from ...features.results.saver import Saver
-from ...features.results.workdirs import WorkdirRelay
-from ...isolation.launcher.wire import LOCK_NAME
-from ...isolation.network.isolator import routed_address
-from ...isolation.sandbox_browser import SandboxBrowser
-from ...protocol import environment
-from ...protocol.errors import ConfigError
-from ...protocol.ids import ContainerId, Node
-from ...protocol.known_masters import KnownMasters
-from ...protocol.messages.access import HttpSecret
-from ...runtime.loop import Runtime
-from ...transport.routing.routes import split
-from ...transport.security import Keys
-from .listener import LOOPBACK
-from .process_metrics import of_agent
-from .start_config import StartConfig
+from mesos_actor.actors.agent import Agent
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.apps.daemon.listener import LOOPBACK
+from mesos_actor.apps.daemon.process_metrics import of_agent
+from mesos_actor.apps.daemon.start_config import StartConfig
+from mesos_actor.features.curves.sampler import CurveSampler
+from mesos_actor.features.gateway.shell.agent_server import AgentServer, ExecutorCredentials, KeysOf, executor_token
+from mesos_actor.features.gateway.shell.credentials import Credentials
+from mesos_actor.features.gateway.shell.fair_queue import FairQueue
+from mesos_actor.features.gateway.shell.host import HostLoadPort
+from mesos_actor.features.gateway.shell.socket_holders import SocketHolders
+from mesos_actor.features.gateway.shell.tls import Tls
+from mesos_actor.features.history.accountant import Accountant
+from mesos_actor.features.mesos_api.http_agent import AgentApis
+from mesos_actor.features.mesos_api.shell.libprocess_port import LibprocessPort
+from mesos_actor.features.results.saver import Saver
+from mesos_actor.features.results.workdirs import WorkdirRelay
+from mesos_actor.isolation.launcher.wire import LOCK_NAME
+from mesos_actor.isolation.network.isolator import routed_address
+from mesos_actor.isolation.sandbox_browser import SandboxBrowser
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import ContainerId, Node
+from mesos_actor.protocol.known_masters import KnownMasters
+from mesos_actor.protocol.messages.access import HttpSecret
+from mesos_actor.runtime.loop import Runtime
+from mesos_actor.transport.routing.routes import split
+from mesos_actor.transport.security import Keys
 
 DEFAULT_PORT = 5051
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from ...protocol.errors import SecurityError
-from ...protocol.ids import Address, Principal
-from ...protocol.messages.agents import UpdateKeys
-from ...protocol.messages.base import Message
-from ...protocol.ports import BasePort
-from ...protocol.senders import Sender, may_send
-from ...transport.invitations import has_joined, store_published
-from ...transport.zmq import ZmqTransport
+from mesos_actor.protocol.errors import SecurityError
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.agents import UpdateKeys
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.transport.invitations import has_joined, store_published
+from mesos_actor.transport.zmq import ZmqTransport
 
 ACCEPTS: Mapping[type[Message], Sender] = {UpdateKeys: Sender.PORT}
 

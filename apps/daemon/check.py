@@ -11,16 +11,22 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from ...features.history.shell.database import check_upgraded
-from ...protocol.errors import ConfigError, MesosActorError
-from ...protocol.messages.records import Location
-from ...runtime.config_values import host_and_port
-from ...runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, check_owner, check_use, location_of
-from ...transport.routing.own_host import every_interface
-from ...transport.security import user_key_dir
-from .listener import check_certificate, creates_key, keys_of
-from .release_file import check_release
-from .start_config import ProcessRole, StartConfig, own_hosts, own_master
+from mesos_actor.apps.daemon.listener import check_certificate, creates_key, keys_of
+from mesos_actor.apps.daemon.release_file import check_release
+from mesos_actor.apps.daemon.start_config import ProcessRole, StartConfig, own_hosts, own_master
+from mesos_actor.features.history.shell.database import check_upgraded
+from mesos_actor.protocol.errors import ConfigError, MesosActorError
+from mesos_actor.protocol.messages.records import Location
+from mesos_actor.runtime.config_values import host_and_port
+from mesos_actor.runtime.work_directory import (
+    HISTORY_DIRECTORY,
+    REGISTRY_DIRECTORY,
+    check_owner,
+    check_use,
+    location_of,
+)
+from mesos_actor.transport.routing.own_host import every_interface
+from mesos_actor.transport.security import user_key_dir
 
 
 class Finding(NamedTuple):
@@ -80,7 +86,7 @@ def _port(config: StartConfig, part: ProcessRole) -> Said:
 
 def _agent_http_port(config: StartConfig, _part: ProcessRole) -> Said:
     if config.http:
-        from .agent_http import http_port_of
+        from mesos_actor.apps.daemon.agent_http import http_port_of
 
         yield from _probe(config, "agent_http_port", http_port_of(config))
 
@@ -125,8 +131,8 @@ def _settings(config: StartConfig, part: ProcessRole) -> Said:
 
 
 def _registry(config: StartConfig, part: ProcessRole) -> Said:
-    from ...raft.log import identity_in
-    from ...raft.open_directory import check_start, names_at_start
+    from mesos_actor.raft.log import identity_in
+    from mesos_actor.raft.open_directory import check_start, names_at_start
 
     directory = config.directory(part.role)
     identity = identity_in(directory / REGISTRY_DIRECTORY)
@@ -137,8 +143,8 @@ def _registry(config: StartConfig, part: ProcessRole) -> Said:
 
 
 def _isolation(config: StartConfig, part: ProcessRole) -> Said:
-    from ...isolation.composing import find
-    from .agent_assembly import isolation_of
+    from mesos_actor.apps.daemon.agent_assembly import isolation_of
+    from mesos_actor.isolation.composing import find
 
     choice = isolation_of(config, part.role == "both")
     for name in config.containerizers:
@@ -150,14 +156,14 @@ def _isolation(config: StartConfig, part: ProcessRole) -> Said:
 
 
 def _disk_image(config: StartConfig, part: ProcessRole) -> Said:
-    from ...isolation.disk.image import needs_image
+    from mesos_actor.isolation.disk.image import needs_image
 
     if needs_image(config.directory(part.role), config.disk_image):
         yield "ok", "will be created; the detected disk is then that of the image"
 
 
 def _resources(config: StartConfig, part: ProcessRole) -> Said:
-    from ...isolation.host_resources import detect, measure
+    from mesos_actor.isolation.host_resources import detect, measure
 
     tasks_cgroup = config.cgroup_root if _isolation_name(config, part) == "cgroups" else ""
     measured = measure(config.directory(part.role), tasks_cgroup)
@@ -168,7 +174,7 @@ def _resources(config: StartConfig, part: ProcessRole) -> Said:
 
 
 def _isolation_name(config: StartConfig, part: ProcessRole) -> str:
-    from .agent_assembly import isolation_of
+    from mesos_actor.apps.daemon.agent_assembly import isolation_of
 
     try:
         return isolation_of(config, part.role == "both").name
@@ -177,7 +183,7 @@ def _isolation_name(config: StartConfig, part: ProcessRole) -> str:
 
 
 def _gpus(config: StartConfig, part: ProcessRole) -> Said:
-    from .agent_health import gpus_of
+    from mesos_actor.apps.daemon.agent_health import gpus_of
 
     gpus = gpus_of(config, _isolation_name(config, part))
     found = [gpu.address for gpu in gpus.selection.present()]
@@ -189,7 +195,7 @@ def _gpus(config: StartConfig, part: ProcessRole) -> Said:
 
 
 def _health(config: StartConfig, part: ProcessRole) -> Said:
-    from .agent_health import built_in_checks
+    from mesos_actor.apps.daemon.agent_health import built_in_checks
 
     for run_check in built_in_checks(config, config.directory(part.role)):
         condition = run_check()
@@ -203,7 +209,7 @@ def _health(config: StartConfig, part: ProcessRole) -> Said:
 def _health_check(config: StartConfig, _part: ProcessRole) -> Said:
     if config.health_check is None:
         return
-    from ...isolation.health.program import HealthProgram
+    from mesos_actor.isolation.health.program import HealthProgram
 
     program = HealthProgram(config.health_check)
     problems: list[str] = []

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import msgspec
 
-from ...protocol.errors import ConfigError
-from ...protocol.location import copied
-from ...protocol.messages.records import Location
-from ...runtime.storage.reserve import Reserve
-from ...runtime.work_directory import location_of
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.location import copied
+from mesos_actor.protocol.messages.records import Location
+from mesos_actor.runtime.storage.reserve import Reserve
+from mesos_actor.runtime.work_directory import location_of
 
 HOSTS_DIRECTORY = "by-host"
 HOST_FILE = "host.json"

@@ -19,18 +19,18 @@ from typing import Any, NoReturn
 
 from msgspec.structs import replace
 
-from ...isolation.allotment import SLURM_JOB
-from ...isolation.inside import remove_tree
-from ...isolation.pipeline.paths import sandboxes_of
-from ...isolation.zygote import show_as
-from ...protocol.errors import ConfigError
-from ...runtime.standard_streams import say
-from ...runtime.work_directory import STORE_FILE
-from ...transport.codec import build_frame_decoder
-from .config import AGENT_KEYS, load_config
-from .process import Daemon
-from .start_config import Lifetime, StartConfig
-from .stopping import end_tasks, has_exited
+from mesos_actor.apps.daemon.config import AGENT_KEYS, load_config
+from mesos_actor.apps.daemon.process import Daemon
+from mesos_actor.apps.daemon.start_config import Lifetime, StartConfig
+from mesos_actor.apps.daemon.stopping import end_tasks, has_exited
+from mesos_actor.isolation.allotment import SLURM_JOB
+from mesos_actor.isolation.inside import remove_tree
+from mesos_actor.isolation.pipeline.paths import sandboxes_of
+from mesos_actor.isolation.zygote import show_as
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.runtime.standard_streams import say
+from mesos_actor.runtime.work_directory import STORE_FILE
+from mesos_actor.transport.codec import build_frame_decoder
 
 SQUEUE_TIMEOUT_S = 20.0
 SAVED_FILE = "saved"

@@ -12,18 +12,18 @@ from pathlib import Path
 import zmq
 from msgspec.structs import replace
 
-from ...isolation.containerizer import Containerizer
-from ...isolation.pipeline.paths import sandbox_of
-from ...isolation.pipeline.threads import Threads
-from ...protocol.environment import AGENT_KEY_FILE, RELAYS
-from ...protocol.errors import InvalidInput, SecurityError
-from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import ForgetContainer, LaunchContainer, RecoverContainers
-from ...protocol.ports import Outlet
-from ...runtime.logs import Log
-from ...transport.security import Keys, executor_keys, read_or_create_secret
-from ...transport.zmq import ZmqTransport
+from mesos_actor.isolation.containerizer import Containerizer
+from mesos_actor.isolation.pipeline.paths import sandbox_of
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.protocol.environment import AGENT_KEY_FILE, RELAYS
+from mesos_actor.protocol.errors import InvalidInput, SecurityError
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ForgetContainer, LaunchContainer, RecoverContainers
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.runtime.logs import Log
+from mesos_actor.transport.security import Keys, executor_keys, read_or_create_secret
+from mesos_actor.transport.zmq import ZmqTransport
 
 SEED_FILE = "executors.key"
 """In the agent's directory: the secret from which executors' keys are derived. No rotation changes it."""

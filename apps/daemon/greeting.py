@@ -7,13 +7,13 @@ import os
 import shlex
 from pathlib import Path
 
-from ...protocol.errors import SecurityError
-from ...protocol.validation.network import is_loopback
-from ...runtime.config_values import host_and_port, join_host_port
-from ...runtime.credentials import LOCAL_CONTEXT, current_context, default_masters, store_default_masters
-from ...runtime.logs import Log
-from ...runtime.storage.reserve import Reserve
-from .start_config import KINDS, StartConfig
+from mesos_actor.apps.daemon.start_config import KINDS, StartConfig
+from mesos_actor.protocol.errors import SecurityError
+from mesos_actor.protocol.validation.network import is_loopback
+from mesos_actor.runtime.config_values import host_and_port, join_host_port
+from mesos_actor.runtime.credentials import LOCAL_CONTEXT, current_context, default_masters, store_default_masters
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.storage.reserve import Reserve
 
 OPENED_FILE = "opened"
 """In the work directory of a one-host cluster: the host at which other hosts could last reach the cluster."""

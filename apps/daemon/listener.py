@@ -7,25 +7,25 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ...protocol.errors import ConfigError
-from ...protocol.ids import node_of
-from ...protocol.validation.network import is_loopback
-from ...runtime.config_values import host_and_port, master_addresses
-from ...runtime.logs import Level, Log
-from ...runtime.storage.checksummed import Unusable, seal_line, unseal_line
-from ...runtime.storage.reserve import Reserve
-from ...transport.invitations import has_joined
-from ...transport.routing.own_host import bracketed, every_interface, is_ip
-from ...transport.security import Keys, load_keys, user_key, user_key_dir
-from ...transport.settings import MASTER_TRANSPORT
-from ...transport.transport import Deliver, LinkLost
-from ...transport.zmq import ZmqTransport
-from .addresses import first_address
-from .greeting import OPENED_FILE
-from .start_config import ProcessRole, StartConfig, own_hosts, own_master, recorded_name
+from mesos_actor.apps.daemon.addresses import first_address
+from mesos_actor.apps.daemon.greeting import OPENED_FILE
+from mesos_actor.apps.daemon.start_config import ProcessRole, StartConfig, own_hosts, own_master, recorded_name
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import node_of
+from mesos_actor.protocol.validation.network import is_loopback
+from mesos_actor.runtime.config_values import host_and_port, master_addresses
+from mesos_actor.runtime.logs import Level, Log
+from mesos_actor.runtime.storage.checksummed import Unusable, seal_line, unseal_line
+from mesos_actor.runtime.storage.reserve import Reserve
+from mesos_actor.transport.invitations import has_joined
+from mesos_actor.transport.routing.own_host import bracketed, every_interface, is_ip
+from mesos_actor.transport.security import Keys, load_keys, user_key, user_key_dir
+from mesos_actor.transport.settings import MASTER_TRANSPORT
+from mesos_actor.transport.transport import Deliver, LinkLost
+from mesos_actor.transport.zmq import ZmqTransport
 
 if TYPE_CHECKING:
-    from ...features.gateway.shell.port_sharing.shared_port import SharedPort
+    from mesos_actor.features.gateway.shell.port_sharing.shared_port import SharedPort
 
 
 DEFAULT_AGENT_PORT = 5052
@@ -94,7 +94,7 @@ class Listener:
     def _open_at(self, deliver: Deliver, lost: LinkLost, listen: str, advertise: str) -> ZmqTransport:
         behind = ""
         if self.part.role != "agent":
-            from ...features.gateway.shell.port_sharing.shared_port import SharedPort
+            from mesos_actor.features.gateway.shell.port_sharing.shared_port import SharedPort
 
             self.close_shared_port()  # left over from a start that failed on a full disk
             self.shared_port = SharedPort(listen, self.log, serves_http=self.config.http)
@@ -204,6 +204,6 @@ def keys_of(config: StartConfig, role: str) -> Keys:
 def check_certificate(config: StartConfig) -> None:
     """Raise ConfigError if the gateway is to serve TLS and could not. Its own process would fail again and again."""
     if config.http_tls != "off":
-        from ...features.gateway.shell.tls import Tls
+        from mesos_actor.features.gateway.shell.tls import Tls
 
         Tls(config.key_dir or user_key_dir(), required=False)

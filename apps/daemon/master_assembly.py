@@ -14,47 +14,47 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from importlib.util import find_spec
 
-from ...actors.leader_state.failures import LeaderFailures
-from ...actors.leader_state.key_table import KeyFiles
-from ...actors.leader_state.master_process import MasterProcess
-from ...actors.leader_state.registry_client import MAX_SAMPLES
-from ...actors.master import Master
-from ...actors.metrics.series import Histogram
-from ...actors.scheduling import Allocation, SchedulerCore
-from ...features.extensions import MASTER_EXTENSIONS
-from ...features.gateway.metrics.metered_master import MeteredMaster
-from ...features.gateway.shell.port_sharing.relay_port import RelayPort
-from ...features.history.shell.database import FileDatabase
-from ...features.history.shell.port import HistoryPort, NoHistoryPort, Retention
-from ...features.jobs.hosting.notifier import Notifier
-from ...features.jobs.shell.mail import NoticesPort
-from ...features.jobs.shell.port import SchedulersPort
-from ...features.pools.shell.port import ProvidersPort
-from ...features.results.shell.port import ResultsPort
-from ...features.slurm.mailer import Mailer
-from ...features.slurm.shell.mail.port import MailPort
-from ...protocol.errors import ConfigError
-from ...protocol.ids import Principal
-from ...protocol.messages.access import PublishedKeys
-from ...protocol.messages.history import TaskHistory
-from ...protocol.messages.records import Location
-from ...protocol.ownership import TRUSTED
-from ...raft.background_sync import Action, BackgroundSyncPort
-from ...raft.files import DirectoryFiles
-from ...raft.node import RegistryPort
-from ...raft.node_settings import NodeSettings
-from ...runtime.logs import Log
-from ...runtime.loop import Runtime
-from ...runtime.storage.reserve import Reserve
-from ...runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, location_of
-from ...transport import master_list
-from ...transport.routing.routes import begin_connect
-from ...transport.security import Keys, published_text
-from ...transport.zmq import ZmqTransport
-from ..backups.port import BackupPlan, BackupPort
-from ..gateway.supervisor import GatewayConfig, GatewaySupervisor
-from .process_metrics import of_leader
-from .start_config import ProcessRole, StartConfig, own_hosts, own_master
+from mesos_actor.actors.leader_state.failures import LeaderFailures
+from mesos_actor.actors.leader_state.key_table import KeyFiles
+from mesos_actor.actors.leader_state.master_process import MasterProcess
+from mesos_actor.actors.leader_state.registry_client import MAX_SAMPLES
+from mesos_actor.actors.master import Master
+from mesos_actor.actors.metrics.series import Histogram
+from mesos_actor.actors.scheduling import Allocation, SchedulerCore
+from mesos_actor.apps.backups.port import BackupPlan, BackupPort
+from mesos_actor.apps.daemon.process_metrics import of_leader
+from mesos_actor.apps.daemon.start_config import ProcessRole, StartConfig, own_hosts, own_master
+from mesos_actor.apps.gateway.supervisor import GatewayConfig, GatewaySupervisor
+from mesos_actor.features.extensions import MASTER_EXTENSIONS
+from mesos_actor.features.gateway.metrics.metered_master import MeteredMaster
+from mesos_actor.features.gateway.shell.port_sharing.relay_port import RelayPort
+from mesos_actor.features.history.shell.database import FileDatabase
+from mesos_actor.features.history.shell.port import HistoryPort, NoHistoryPort, Retention
+from mesos_actor.features.jobs.hosting.notifier import Notifier
+from mesos_actor.features.jobs.shell.mail import NoticesPort
+from mesos_actor.features.jobs.shell.port import SchedulersPort
+from mesos_actor.features.pools.shell.port import ProvidersPort
+from mesos_actor.features.results.shell.port import ResultsPort
+from mesos_actor.features.slurm.mailer import Mailer
+from mesos_actor.features.slurm.shell.mail.port import MailPort
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.access import PublishedKeys
+from mesos_actor.protocol.messages.history import TaskHistory
+from mesos_actor.protocol.messages.records import Location
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.raft.background_sync import Action, BackgroundSyncPort
+from mesos_actor.raft.files import DirectoryFiles
+from mesos_actor.raft.node import RegistryPort
+from mesos_actor.raft.node_settings import NodeSettings
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.loop import Runtime
+from mesos_actor.runtime.storage.reserve import Reserve
+from mesos_actor.runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, location_of
+from mesos_actor.transport import master_list
+from mesos_actor.transport.routing.routes import begin_connect
+from mesos_actor.transport.security import Keys, published_text
+from mesos_actor.transport.zmq import ZmqTransport
 
 
 class TimedCore(SchedulerCore):
@@ -299,7 +299,7 @@ class MasterAssembly:
 
 def _tracer(runtime: Runtime, endpoint: str) -> Callable[[Sequence[TaskHistory]], None]:
     try:
-        from ...features.history.shell.otlp import TaskTracer, http_exporter
+        from mesos_actor.features.history.shell.otlp import TaskTracer, http_exporter
     except ImportError as error:
         raise ConfigError(f"otlp_endpoint: {error}; in a checkout, run: pip install '.[tracing]'") from None
 

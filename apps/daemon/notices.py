@@ -12,10 +12,10 @@ from datetime import datetime
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from ...protocol.ids import Address, Principal, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.hosts import HostEnding
-from ...protocol.ports import Outlet
+from mesos_actor.protocol.ids import Address, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.hosts import HostEnding
+from mesos_actor.protocol.ports import Outlet
 
 POLL_S = 5.0
 """As EC2's guide recommends. A notice comes two minutes ahead."""

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 
 import psutil
 
-from ...actors.metrics.series import Metrics, series
-from ...protocol.ids import OperationId
-from ...protocol.messages.raft import DescribeMember
-from ...runtime.turns import MessageLoop
-from ...transport.zmq import ZmqTransport
+from mesos_actor.actors.metrics.series import Metrics, series
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.raft import DescribeMember
+from mesos_actor.runtime.turns import MessageLoop
+from mesos_actor.transport.zmq import ZmqTransport
 
 if TYPE_CHECKING:
-    from ...features.history.shell.port import HistoryPort
-    from ...raft.node import RegistryPort
+    from mesos_actor.features.history.shell.port import HistoryPort
+    from mesos_actor.raft.node import RegistryPort
 
 
 def of_process(name: str, pid: int) -> Metrics:

@@ -9,14 +9,14 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from ...protocol import releases
-from ...protocol.errors import ConfigError
-from ...protocol.ids import Address, Principal
-from ...protocol.messages.agents import NoteRelease
-from ...protocol.messages.base import Message
-from ...protocol.ports import BasePort
-from ...protocol.releases import Release
-from ...protocol.senders import Sender, may_send
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.agents import NoteRelease
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.releases import Release
+from mesos_actor.protocol.senders import Sender, may_send
 
 RELEASE_FILE = "release"
 RETRY_US = 10_000_000

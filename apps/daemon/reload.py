@@ -8,18 +8,18 @@ from typing import Any, Literal
 
 import msgspec
 
-from ...actors.live_settings import LIVE
-from ...protocol.audit import served
-from ...protocol.errors import ConfigError
-from ...protocol.ids import Address, Principal, local, node_of
-from ...protocol.messages.base import Message
-from ...protocol.messages.reload import ApplySettings, KeysChanged, ReloadSettings
-from ...protocol.messages.scheduler import OperationResult
-from ...protocol.ownership import LOCAL
-from ...protocol.ports import BasePort
-from ...protocol.senders import Sender, may_send
-from ...runtime.config_values import without_password
-from .start_config import StartConfig
+from mesos_actor.actors.live_settings import LIVE
+from mesos_actor.apps.daemon.start_config import StartConfig
+from mesos_actor.protocol.audit import served
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import Address, Principal, local, node_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.reload import ApplySettings, KeysChanged, ReloadSettings
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.config_values import without_password
 
 ACCEPTS: Mapping[type[Message], Sender] = {ReloadSettings: Sender.KEY_HOLDER}
 

@@ -15,16 +15,16 @@ from pathlib import Path
 
 import msgspec
 
-from ...features.job_extensions import load_schedulers
-from ...features.jobs.hosting.runner import SchedulerRunner
-from ...features.jobs.shell.cron_schedule import CronSchedule
-from ...features.jobs.shell.port import ProcessConfig
-from ...isolation import zygote
-from ...runtime.logs import Log, make_log
-from ...runtime.loop import Runtime, RuntimeSettings
-from ...runtime.session import dialling
-from ...runtime.supervisor import Supervisor
-from ...transport.security import Keys
+from mesos_actor.features.job_extensions import load_schedulers
+from mesos_actor.features.jobs.hosting.runner import SchedulerRunner
+from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
+from mesos_actor.features.jobs.shell.port import ProcessConfig
+from mesos_actor.isolation import zygote
+from mesos_actor.runtime.logs import Log, make_log
+from mesos_actor.runtime.loop import Runtime, RuntimeSettings
+from mesos_actor.runtime.session import dialling
+from mesos_actor.runtime.supervisor import Supervisor
+from mesos_actor.transport.security import Keys
 
 OTHER_KINDS = load_schedulers()
 """Loaded with this module, so that the zygote has them."""

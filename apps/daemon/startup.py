@@ -9,11 +9,11 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from ...protocol.errors import ConfigError, MesosActorError
-from ...transport.codec import build_frame_decoder
-from .config import load_config
-from .process import Daemon
-from .start_config import own_hosts, role_of
+from mesos_actor.apps.daemon.config import load_config
+from mesos_actor.apps.daemon.process import Daemon
+from mesos_actor.apps.daemon.start_config import own_hosts, role_of
+from mesos_actor.protocol.errors import ConfigError, MesosActorError
+from mesos_actor.transport.codec import build_frame_decoder
 
 
 def run(options: dict[str, Any]) -> int:
@@ -38,7 +38,7 @@ def _fork_zygote() -> socket.socket:
     ours, theirs = socket.socketpair()
     if not os.fork():
         ours.close()
-        from .schedulers import main
+        from mesos_actor.apps.daemon.schedulers import main
 
         main(theirs)
         sys.exit()

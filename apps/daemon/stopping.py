@@ -19,35 +19,42 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from ...actors.agent_parts.arrays import with_stand_ins
-from ...actors.agent_parts.registration import IDENTITY_KEY
-from ...actors.agent_parts.workload import TaskRun
-from ...isolation.composing import find
-from ...isolation.containerizer import ContainerizerConfig
-from ...isolation.disk.space import sync_file_system
-from ...isolation.launcher.process_tree import Stat, boot_id, signal_if_same, stat_of
-from ...isolation.launcher.wire import LOCK_NAME
-from ...protocol.errors import ConfigError, DiskFull, MesosActorError, Unavailable
-from ...protocol.ids import Address, AgentId, ContainerId, Principal, local
-from ...protocol.location import copied
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import (
+from mesos_actor.actors.agent_parts.arrays import with_stand_ins
+from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY
+from mesos_actor.actors.agent_parts.workload import TaskRun
+from mesos_actor.apps.daemon.agent_assembly import CONTAINERIZERS_FILE, AgentAssembly, open_agents_store
+from mesos_actor.apps.daemon.release_file import check_release
+from mesos_actor.isolation.composing import find
+from mesos_actor.isolation.containerizer import ContainerizerConfig
+from mesos_actor.isolation.disk.space import sync_file_system
+from mesos_actor.isolation.launcher.process_tree import Stat, boot_id, signal_if_same, stat_of
+from mesos_actor.isolation.launcher.wire import LOCK_NAME
+from mesos_actor.protocol.errors import ConfigError, DiskFull, MesosActorError, Unavailable
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, Principal, local
+from mesos_actor.protocol.location import copied
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     ForgetContainer,
     KillContainer,
     RecoverContainers,
 )
-from ...protocol.messages.hosts import StopHost
-from ...protocol.messages.records import AgentIdentityRecord, ExecutorRecord, TaskRecord
-from ...protocol.ports import BasePort, Outlet
-from ...runtime.logs import Log
-from ...runtime.loop import Runtime
-from ...runtime.standard_streams import say
-from ...runtime.store import SqliteStore
-from ...runtime.work_directory import LAUNCHER_DIRECTORY, STOP_SIGNAL, STORE_FILE, daemon_in, location_of, lock_holder
-from .agent_assembly import CONTAINERIZERS_FILE, AgentAssembly, open_agents_store
-from .release_file import check_release
+from mesos_actor.protocol.messages.hosts import StopHost
+from mesos_actor.protocol.messages.records import AgentIdentityRecord, ExecutorRecord, TaskRecord
+from mesos_actor.protocol.ports import BasePort, Outlet
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.loop import Runtime
+from mesos_actor.runtime.standard_streams import say
+from mesos_actor.runtime.store import SqliteStore
+from mesos_actor.runtime.work_directory import (
+    LAUNCHER_DIRECTORY,
+    STOP_SIGNAL,
+    STORE_FILE,
+    daemon_in,
+    location_of,
+    lock_holder,
+)
 
 PATIENCE_S = 20.0
 """How long a process may take to exit or to answer, beyond the grace periods of tasks."""

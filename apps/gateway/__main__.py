@@ -2,6 +2,6 @@
 
 import sys
 
-from .process import main
+from mesos_actor.apps.gateway.process import main
 
 sys.exit(main())

@@ -12,27 +12,27 @@ from pathlib import Path
 
 import msgspec
 
-from ...features.gateway.shell.credentials import Credentials
-from ...features.gateway.shell.fair_queue import FairQueue
-from ...features.gateway.shell.host import HostLoadPort
-from ...features.gateway.shell.port_sharing.accepted import accepted_sockets
-from ...features.gateway.shell.tls import ACCEPT_BATCH, Tls, turn_away
-from ...features.mesos_api.gateway import GatewaySettings, MasterGateway
-from ...features.mesos_api.shell.libprocess_port import LibprocessPort
-from ...features.mesos_api.shell.sasl import SaslServer
-from ...features.page.shell.files import page_files
-from ...features.page.shell.reports import ReportPort
-from ...protocol.errors import MesosActorError
-from ...protocol.known_masters import KnownMasters
-from ...runtime.config_values import host_and_port, master_addresses
-from ...runtime.logs import Log, make_log
-from ...runtime.loop import Runtime
-from ...runtime.session import dialling
-from ...runtime.supervisor import Supervisor
-from ...transport import master_list
-from ...transport.security import load_keys
-from ..daemon.process_metrics import of_loop, of_process
-from .supervisor import ANNOUNCE_VARIABLE, GatewayConfig
+from mesos_actor.apps.daemon.process_metrics import of_loop, of_process
+from mesos_actor.apps.gateway.supervisor import ANNOUNCE_VARIABLE, GatewayConfig
+from mesos_actor.features.gateway.shell.credentials import Credentials
+from mesos_actor.features.gateway.shell.fair_queue import FairQueue
+from mesos_actor.features.gateway.shell.host import HostLoadPort
+from mesos_actor.features.gateway.shell.port_sharing.accepted import accepted_sockets
+from mesos_actor.features.gateway.shell.tls import ACCEPT_BATCH, Tls, turn_away
+from mesos_actor.features.mesos_api.gateway import GatewaySettings, MasterGateway
+from mesos_actor.features.mesos_api.shell.libprocess_port import LibprocessPort
+from mesos_actor.features.mesos_api.shell.sasl import SaslServer
+from mesos_actor.features.page.shell.files import page_files
+from mesos_actor.features.page.shell.reports import ReportPort
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.known_masters import KnownMasters
+from mesos_actor.runtime.config_values import host_and_port, master_addresses
+from mesos_actor.runtime.logs import Log, make_log
+from mesos_actor.runtime.loop import Runtime
+from mesos_actor.runtime.session import dialling
+from mesos_actor.runtime.supervisor import Supervisor
+from mesos_actor.transport import master_list
+from mesos_actor.transport.security import load_keys
 
 WARM_UP_S = 2.0
 WARM_UP_POLL_S = 0.01
@@ -119,7 +119,7 @@ class Gateway:
                 await asyncio.sleep(0)  # read requests during a flood of connections, too
 
     async def _announce(self, url: str) -> None:
-        from ...features.mesos_api.shell.zookeeper import announce
+        from mesos_actor.features.mesos_api.shell.zookeeper import announce
 
         await announce(url, self._config.masters[0], self._actor.facts, self._log)
 

@@ -15,8 +15,8 @@ import time
 
 import msgspec
 
-from ...protocol.resources.bundle import Attributes
-from ...runtime.logs import Log, LogStyle
+from mesos_actor.protocol.resources.bundle import Attributes
+from mesos_actor.runtime.logs import Log, LogStyle
 
 RESTART_INTERVAL_S = 2.0
 """Minimum interval between two starts."""

@@ -13,14 +13,14 @@ def main() -> None:
     started_ns = time.time_ns()
     os.chdir("/")  # the front's directory may be unmounted
 
-    from . import address
+    from mesos_actor.apps.resident import address
 
     if not Path(sys.argv[1]).samefile(address.PACKAGE):
         sys.exit("the front belongs to another installation")
 
-    from .server import Resident
-    from .start import LISTENER
-    from .worker import work
+    from mesos_actor.apps.resident.server import Resident
+    from mesos_actor.apps.resident.start import LISTENER
+    from mesos_actor.apps.resident.worker import work
 
     os.set_inheritable(LISTENER, False)
     resident = Resident(socket.socket(fileno=LISTENER), started_ns)

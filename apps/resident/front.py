@@ -3,8 +3,8 @@
 import posix
 import sys
 
-from . import address, peers
-from .request import GO, READY, CommandRequest, send_request
+from mesos_actor.apps.resident import address, peers
+from mesos_actor.apps.resident.request import GO, READY, CommandRequest, send_request
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -120,7 +120,7 @@ def _find_worker(circumstances: list[object], inherited: list[int]) -> "tuple[so
         link.close()
         raise
 
-    from .start import start_if_repeated
+    from mesos_actor.apps.resident.start import start_if_repeated
 
     start_if_repeated(name, inherited)
     return None

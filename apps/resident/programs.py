@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import sys
 
-from .. import cli
-from .front import SERVED
+from mesos_actor.apps import cli
+from mesos_actor.apps.resident.front import SERVED
 
 
 def load() -> None:
     """Import all that the served commands would, and fill the caches that depend on nothing but the code."""
     cli.import_msgspec()
 
-    from ...transport import codec
+    from mesos_actor.transport import codec
 
     _build_commands()
     _import_late_modules()
@@ -30,7 +30,7 @@ def _build_commands() -> None:
     """The tree keeps each command that it has built, and a command keeps the option `--help` from its first use."""
     from typer import Context
 
-    from ..cli.app import command_tree
+    from mesos_actor.apps.cli.app import command_tree
 
     program = command_tree()
     context = Context(program, **program.context_settings)
@@ -46,21 +46,21 @@ def _import_late_modules() -> None:
     """These are imported by the commands while they run."""
     import hashlib  # noqa: F401
 
-    from ...features.job_client.shell import (
+    from mesos_actor.apps.cli.views import job_view, queue_view, why_view  # noqa: F401
+    from mesos_actor.features.job_client.shell import (
         kept_files,  # noqa: F401
         own_variables,  # noqa: F401
     )
-    from ...features.jobs.shell import report  # noqa: F401
-    from ...runtime import client, credentials, progress  # noqa: F401
-    from ...runtime.channels import blocking, looped  # noqa: F401
-    from ..cli.views import job_view, queue_view, why_view  # noqa: F401
+    from mesos_actor.features.jobs.shell import report  # noqa: F401
+    from mesos_actor.runtime import client, credentials, progress  # noqa: F401
+    from mesos_actor.runtime.channels import blocking, looped  # noqa: F401
 
 
 def _rehearse() -> None:
     """Regular expressions and msgspec's plans for types are made at their first use, which is half of a `submit`."""
-    from ...features.jobs.specs.jobs import batch_spec
-    from ...runtime.config_values import master_addresses
-    from ..terminal.table import Column
+    from mesos_actor.apps.terminal.table import Column
+    from mesos_actor.features.jobs.specs.jobs import batch_spec
+    from mesos_actor.runtime.config_values import master_addresses
 
     _ = Column("SAMPLE", "sample").name
     master_addresses("127.0.0.1:5050")
@@ -70,9 +70,9 @@ def _rehearse() -> None:
 def _rehearse_slurm() -> None:
     import msgspec
 
-    from ...features.slurm import hosts, listing, options
-    from ...features.slurm.request import Request
-    from ...features.slurm.shell import inherited
+    from mesos_actor.features.slurm import hosts, listing, options
+    from mesos_actor.features.slurm.request import Request
+    from mesos_actor.features.slurm.shell import inherited
 
     msgspec.json.Decoder(Request)
     for struct in msgspec.Struct.__subclasses__():
@@ -87,9 +87,9 @@ def _rehearse_slurm() -> None:
 
 
 def _load_slurm() -> None:
-    from ...features.slurm import environment  # noqa: F401
-    from ...features.slurm.shell import moments  # noqa: F401
-    from ...features.slurm.shell.main import load_command
+    from mesos_actor.features.slurm import environment  # noqa: F401
+    from mesos_actor.features.slurm.shell import moments  # noqa: F401
+    from mesos_actor.features.slurm.shell.main import load_command
 
     for name in SERVED["slurm"]:
         load_command(name)
@@ -98,7 +98,7 @@ def _load_slurm() -> None:
 def run(program: str) -> int:
     """Run the command of `sys.argv`, and return its exit status. Its output has been flushed."""
     if program == "slurm":
-        from ...features.slurm.shell import main as slurm
+        from mesos_actor.features.slurm.shell import main as slurm
 
         return slurm.run(*sys.argv[1:])
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from ...isolation.memory_use import read_cgroup_memory
+from mesos_actor.isolation.memory_use import read_cgroup_memory
 
 
 class Headroom(NamedTuple):

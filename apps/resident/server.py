@@ -14,8 +14,8 @@ import signal
 import socket
 import time
 
-from . import peers, programs, room
-from .installation import Installation
+from mesos_actor.apps.resident import peers, programs, room
+from mesos_actor.apps.resident.installation import Installation
 
 IDLE_S = 300.0
 LOOK_S = 0.5

@@ -13,7 +13,7 @@ import struct
 import sys
 import time
 
-from . import address, peers, room
+from mesos_actor.apps.resident import address, peers, room
 
 REPEATED_WITHIN_S = 10.0
 """A command starts a resident if the previous command began at most this long ago."""

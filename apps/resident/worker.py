@@ -12,10 +12,10 @@ import sys
 import time
 from typing import NoReturn
 
-from ...runtime import progress
-from . import peers, programs
-from .front import FORWARDED
-from .request import GO, READY, CommandRequest, receive_request
+from mesos_actor.apps.resident import peers, programs
+from mesos_actor.apps.resident.front import FORWARDED
+from mesos_actor.apps.resident.request import GO, READY, CommandRequest, receive_request
+from mesos_actor.runtime import progress
 
 
 def work(link: socket.socket, circumstances: list[object]) -> NoReturn:

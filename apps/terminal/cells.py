@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from ...protocol.durations import brief_text
-from ...protocol.resources.text import byte_unit, printable_text, size_text
+from mesos_actor.protocol.durations import brief_text
+from mesos_actor.protocol.resources.text import byte_unit, printable_text, size_text
 
 MEBIBYTE_RESOURCES = ("mem", "disk")
 """The resources whose amounts are MiB."""

@@ -8,8 +8,8 @@ from typing import Annotated, Any
 
 from typer import BadParameter, Option
 
-from .signatures import keyword, parameters_of, set_parameters
-from .table import VIEW, View
+from mesos_actor.apps.terminal.signatures import keyword, parameters_of, set_parameters
+from mesos_actor.apps.terminal.table import VIEW, View
 
 _OUTPUT = Option(
     "--output",
@@ -43,7 +43,7 @@ def _with_options(command: Callable[..., None], **options: tuple[type, Any]) -> 
         token = VIEW.set(View(output == "wide", sort, watch))
         try:
             if watch:
-                from .screen import watch_command
+                from mesos_actor.apps.terminal.screen import watch_command
 
                 watch_command(lambda: command(*arguments, **named))
             else:

@@ -13,9 +13,9 @@ import time
 import tty
 from collections.abc import Callable, Iterator
 
-from ...protocol.errors import MesosActorError
-from ...runtime.standard_streams import complain
-from .style import DIM, YELLOW, Style
+from mesos_actor.apps.terminal.style import DIM, YELLOW, Style
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.runtime.standard_streams import complain
 
 INTERVAL_S = 2.0
 ENTER = "\x1b[?1049h\x1b[?25l\x1b[?7l"

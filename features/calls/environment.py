@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol import variables
-from ...protocol.environment import PYTHON
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.values import Command, ContainerSpec, Uri
-from ...protocol.messages.values.commands import WORKDIR_SCHEME
+from mesos_actor.protocol import variables
+from mesos_actor.protocol.environment import PYTHON
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, Uri
+from mesos_actor.protocol.messages.values.commands import WORKDIR_SCHEME
 
 if TYPE_CHECKING:
-    from ..jobs.specs.jobs import TaskSpec
+    from mesos_actor.features.jobs.specs.jobs import TaskSpec
 
 BUILDING = b"%"
 """First byte of the message that a worker repeats while it builds its environment; a text for the user follows."""

@@ -23,8 +23,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from ...protocol.flow import PATIENCE_S, PIECE_BYTES, Download, Flow
-from .values import (
+from mesos_actor.features.calls.values import (
     DIRECT_BYTES,
     MAX_PARTS,
     Answer,
@@ -40,6 +39,7 @@ from .values import (
     Written,
     size_of,
 )
+from mesos_actor.protocol.flow import PATIENCE_S, PIECE_BYTES, Download, Flow
 
 MAX_TRANSFERS = 32
 """Limit on the parts that are fetched from one sender at a time."""

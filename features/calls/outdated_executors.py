@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ...actors.actor import SECOND_US, Context
-from ...actors.composition import on_event, timer
-from ...protocol.messages.agents import ShutdownExecutor
-from ...protocol.messages.jobs import EXECUTORS_LABEL
-from ...protocol.task_state import TERMINAL
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.protocol.messages.agents import ShutdownExecutor
+from mesos_actor.protocol.messages.jobs import EXECUTORS_LABEL
+from mesos_actor.protocol.task_state import TERMINAL
 
 if TYPE_CHECKING:
-    from ...actors.leader_state.entries import AgentEntry, FrameworkEntry
-    from ...actors.leader_term import LeaderTerm
-    from ...protocol.ids import FrameworkId
+    from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
+    from mesos_actor.actors.leader_term import LeaderTerm
+    from mesos_actor.protocol.ids import FrameworkId
 
 LOOK_EVERY_US = 10 * SECOND_US
 

@@ -13,8 +13,8 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from .inbox import MISSING, Inbox, Source, Undelivered
-from .values import Answer, Holder, Manifest, Question
+from mesos_actor.features.calls.inbox import MISSING, Inbox, Source, Undelivered
+from mesos_actor.features.calls.values import Answer, Holder, Manifest, Question
 
 MAX_HOLDERS = 8
 """One call reads from at most so many workers at a time."""

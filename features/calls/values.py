@@ -17,7 +17,7 @@ from typing import Annotated, NoReturn, Protocol, Self
 import msgspec
 from msgspec import Meta, Struct
 
-from ...protocol.errors import InvalidInput
+from mesos_actor.protocol.errors import InvalidInput
 
 INLINE_BYTES = 512 << 10
 """A call up to this size travels whole."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import cast
 
-from ...protocol.errors import InvalidInput
-from ..jobs.specs.entrances import COMMANDS, Entrance
-from ..jobs.specs.options import RENAMED, JobOptions, as_parsed, check_options, with_options
+from mesos_actor.features.jobs.specs.entrances import COMMANDS, Entrance
+from mesos_actor.features.jobs.specs.options import RENAMED, JobOptions, as_parsed, check_options, with_options
+from mesos_actor.protocol.errors import InvalidInput
 
 
 def adapter_options(

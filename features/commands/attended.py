@@ -10,24 +10,24 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from ...protocol.durations import FAILOVER_TIMEOUT_S
-from ...protocol.ids import FrameworkId, TaskId, host_of
-from ...protocol.message_sizes import MAX_TASKS_BYTES
-from ...protocol.messages.clients import QueryResult
-from ...protocol.messages.containers import FileData
-from ...protocol.messages.values import Offer, Status, Task
-from ...protocol.task_state import Reason, must_be_killed
-from ..jobs.batch.attempts import AttemptEnd, InstanceRecord
-from ..jobs.batch.engine import Engine
-from ..jobs.batch.observer import Observer
-from ..jobs.batch.records import Instance
-from ..jobs.specs.jobs import BatchSpec
-from . import reads, runs
-from .reads import Reads
-from .results import CommandLocation, CommandResult, CommandState
-from .runs import Attempt, CommandRun
-from .streams import OutputStreams
-from .waits import WAITS, Waits
+from mesos_actor.features.commands import reads, runs
+from mesos_actor.features.commands.reads import Reads
+from mesos_actor.features.commands.results import CommandLocation, CommandResult, CommandState
+from mesos_actor.features.commands.runs import Attempt, CommandRun
+from mesos_actor.features.commands.streams import OutputStreams
+from mesos_actor.features.commands.waits import WAITS, Waits
+from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord
+from mesos_actor.features.jobs.batch.engine import Engine
+from mesos_actor.features.jobs.batch.observer import Observer
+from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
+from mesos_actor.protocol.ids import FrameworkId, TaskId, host_of
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
+from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.values import Offer, Status, Task
+from mesos_actor.protocol.task_state import Reason, must_be_killed
 
 
 class AttendedEngine(Engine, Observer):

@@ -13,12 +13,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from ...actors.file_cursor import MAX_POLL_S
-from ...actors.framework import Framework
-from ...protocol.backoff import Backoff
-from ...protocol.flow import PIECE_BYTES, Flow
-from ...protocol.messages.containers import STDIN, FileData
-from .runs import Attempt
+from mesos_actor.actors.file_cursor import MAX_POLL_S
+from mesos_actor.actors.framework import Framework
+from mesos_actor.features.commands.runs import Attempt
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.flow import PIECE_BYTES, Flow
+from mesos_actor.protocol.messages.containers import STDIN, FileData
 
 PROBE_BYTES = 4 << 10
 """Size of the chunk that probes a full pipe; small, so that a slow reader costs little."""

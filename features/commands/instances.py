@@ -14,20 +14,20 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol import instructions
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.containers import STREAMS, FileData
-from ...protocol.messages.values import Offer, Status, Task
-from ...protocol.ownership import EVICTORS
-from ..jobs.batch.attempts import AttemptEnd, InstanceRecord
-from ..jobs.batch.output_names import DISCARD
-from ..jobs.batch.records import Instance
-from ..jobs.lost_hosts import are_too_many, give_up_text
-from ..jobs.specs.jobs import BatchSpec
-from .attended import AttendedEngine
-from .input import FEED, Feeder, InputRead
-from .results import CommandLocation, CommandResult, CommandState
-from .runs import Attempt, Chunk, CommandRun
+from mesos_actor.features.commands.attended import AttendedEngine
+from mesos_actor.features.commands.input import FEED, Feeder, InputRead
+from mesos_actor.features.commands.results import CommandLocation, CommandResult, CommandState
+from mesos_actor.features.commands.runs import Attempt, Chunk, CommandRun
+from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord
+from mesos_actor.features.jobs.batch.output_names import DISCARD
+from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.lost_hosts import are_too_many, give_up_text
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.containers import STREAMS, FileData
+from mesos_actor.protocol.messages.values import Offer, Status, Task
+from mesos_actor.protocol.ownership import EVICTORS
 
 MAX_FOLLOWED = 64
 """With more instances, each task's output is read after its end, instead of being polled while it runs."""

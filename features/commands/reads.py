@@ -10,12 +10,12 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from ...actors.built_in_framework import BuiltInFramework
-from ...actors.file_cursor import FileCursor
-from ...protocol.flow import Flow, Flows
-from ...protocol.messages.containers import FileData, FileProblem
-from .results import CommandState
-from .runs import Attempt, Chunk, CommandRun
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.actors.file_cursor import FileCursor
+from mesos_actor.features.commands.results import CommandState
+from mesos_actor.features.commands.runs import Attempt, Chunk, CommandRun
+from mesos_actor.protocol.flow import Flow, Flows
+from mesos_actor.protocol.messages.containers import FileData, FileProblem
 
 MAX_IN_FLIGHT = 128
 """Limit on the reads that await an agent's answer; further reads wait for their turn."""

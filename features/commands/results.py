@@ -6,10 +6,10 @@ import enum
 
 import msgspec
 
-from ...protocol.errors import MesosActorError
-from ...protocol.ids import AgentId, FrameworkId, TaskId
-from ...protocol.messages.values import Statistics
-from ...protocol.task_state import Reason
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId
+from mesos_actor.protocol.messages.values import Statistics
+from mesos_actor.protocol.task_state import Reason
 
 NO_EXIT_STATUS = 255
 """The return code of a command that has neither an exit status nor a signal. (ssh uses it for its own errors.)"""

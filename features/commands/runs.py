@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
-from ...protocol.messages.values import Status
-from ...protocol.ownership import EVICTORS
-from ...protocol.task_state import Reason, TaskState
-from ..jobs.batch.attempts import AttemptEnd, counts_as_loss, may_have_written
-from ..jobs.batch.records import Instance
-from ..jobs.specs.jobs import TaskSpec
-from .results import CommandLocation, CommandResult, CommandState
+from mesos_actor.features.commands.results import CommandLocation, CommandResult, CommandState
+from mesos_actor.features.jobs.batch.attempts import AttemptEnd, counts_as_loss, may_have_written
+from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.specs.jobs import TaskSpec
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.ownership import EVICTORS
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 
 class Chunk(NamedTuple):

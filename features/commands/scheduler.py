@@ -12,27 +12,27 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...actors.built_in_framework import BuiltInFramework
-from ...actors.constraints import Constraint
-from ...protocol.errors import LocalError
-from ...protocol.ids import FrameworkId, Role, TaskId
-from ...protocol.messages.clients import QueryResult, TimeRequest
-from ...protocol.messages.scheduler import Instruction, OperationResult
-from ...protocol.messages.values import Demand, Offer, Status, Task
-from ...protocol.resources.bundle import Resources
-from ...protocol.task_state import Reason
-from ..jobs.batch.attempts import AttemptEnd, InstanceRecord
-from ..jobs.batch.group import BatchGroup
-from ..jobs.batch.pending import PendingQueue
-from ..jobs.batch.records import Instance
-from ..jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion, question_of
-from ..jobs.scoring import EXTRA_CANDIDATES, Placement
-from ..jobs.specs.jobs import BatchSpec
-from . import runs
-from .attended import AttendedEngine
-from .reads import OutputCursor
-from .results import CommandResult, CommandState
-from .runs import Chunk, CommandRun
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.actors.constraints import Constraint
+from mesos_actor.features.commands import runs
+from mesos_actor.features.commands.attended import AttendedEngine
+from mesos_actor.features.commands.reads import OutputCursor
+from mesos_actor.features.commands.results import CommandResult, CommandState
+from mesos_actor.features.commands.runs import Chunk, CommandRun
+from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord
+from mesos_actor.features.jobs.batch.group import BatchGroup
+from mesos_actor.features.jobs.batch.pending import PendingQueue
+from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion, question_of
+from mesos_actor.features.jobs.scoring import EXTRA_CANDIDATES, Placement
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import FrameworkId, Role, TaskId
+from mesos_actor.protocol.messages.clients import QueryResult, TimeRequest
+from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
+from mesos_actor.protocol.messages.values import Demand, Offer, Status, Task
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import Reason
 
 CLOSE_WAIT_S = 10.0
 """How long a closing scheduler waits for killed commands beyond their grace period, before it reports them as lost."""

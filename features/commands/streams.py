@@ -6,8 +6,8 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 
-from .reads import MAX_IN_FLIGHT, OutputCursor, Reads
-from .runs import Attempt, Chunk, CommandRun
+from mesos_actor.features.commands.reads import MAX_IN_FLIGHT, OutputCursor, Reads
+from mesos_actor.features.commands.runs import Attempt, Chunk, CommandRun
 
 
 class OutputStreams:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable
 
-from ...protocol.resources.text import printable_text
-from ..jobs.batch.engine import Engine
+from mesos_actor.features.jobs.batch.engine import Engine
+from mesos_actor.protocol.resources.text import printable_text
 
 WAITS = "waits"
 """Name of the timer and of the query."""

@@ -10,15 +10,15 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from ...actors.actor import SECOND_US, Context
-from ...actors.agent import Agent
-from ...actors.agent_parts.client_requests import SANDBOX
-from ...actors.agent_parts.launches import TaskOutcome
-from ...actors.agent_parts.workload import Executor, TaskRun
-from ...actors.composition import on_event, timer
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import AddSamples, Usage
-from ...protocol.messages.values import Status, UseSample
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.agent import Agent
+from mesos_actor.actors.agent_parts.client_requests import SANDBOX
+from mesos_actor.actors.agent_parts.launches import TaskOutcome
+from mesos_actor.actors.agent_parts.workload import Executor, TaskRun
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import AddSamples, Usage
+from mesos_actor.protocol.messages.values import Status, UseSample
 
 TIMER = "curves"
 MIN_INTERVAL_US = 2 * SECOND_US

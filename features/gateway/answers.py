@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from ...actors.actor import Context
-from ...protocol.errors import PeerError
-from ...protocol.ids import local
-from ...protocol.messages.http import Headers, HttpRequest, HttpResponse
+from mesos_actor.actors.actor import Context
+from mesos_actor.protocol.errors import PeerError
+from mesos_actor.protocol.ids import local
+from mesos_actor.protocol.messages.http import Headers, HttpRequest, HttpResponse
 
 # -- refusals ----------------------------------------------------------------------------------------------------------
 

@@ -12,19 +12,19 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US, Context, handles
-from ...actors.composition import timer
-from ...protocol.access import ORDER_RIGHTS
-from ...protocol.errors import LocalError
-from ...protocol.ids import Address, OperationId
-from ...protocol.message_sizes import encoded
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import OnBehalf
-from ...protocol.messages.http import HttpRequest
-from ...protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
-from ...protocol.senders import Sender
-from .answers import CallError, answer
-from .mirroring.feed import Feed
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.features.gateway.answers import CallError, answer
+from mesos_actor.features.gateway.mirroring.feed import Feed
+from mesos_actor.protocol.access import ORDER_RIGHTS
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.message_sizes import encoded
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import OnBehalf
+from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
+from mesos_actor.protocol.senders import Sender
 
 MAX_ORDERS = 10_000
 """Limit on messages that await the leader's answer; further requests get 503."""

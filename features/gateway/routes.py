@@ -9,9 +9,9 @@ from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
 
-from ...actors.actor import Context
-from ...protocol.messages.http import HttpRequest
-from .answers import STATUS_TEXTS, CallError, answer, only_reading, refuse
+from mesos_actor.actors.actor import Context
+from mesos_actor.features.gateway.answers import STATUS_TEXTS, CallError, answer, only_reading, refuse
+from mesos_actor.protocol.messages.http import HttpRequest
 
 Handler = Callable[[Context, HttpRequest], None]
 

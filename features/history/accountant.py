@@ -14,15 +14,16 @@ from typing import NamedTuple
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US, Context, handles
-from ...actors.agent import Agent
-from ...actors.agent_parts.launches import TaskOutcome
-from ...actors.agent_parts.workload import TaskRun
-from ...actors.composition import on_event, timer
-from ...protocol.ids import Address
-from ...protocol.messages.agents import Registered, RunTasks
-from ...protocol.messages.base import Record
-from ...protocol.messages.history import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent import Agent
+from mesos_actor.actors.agent_parts.launches import TaskOutcome
+from mesos_actor.actors.agent_parts.workload import TaskRun
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.features.history.usage import MAX_DAYS, UsageCounters, UsageKey, by_wall_clock, instance_row, task_row
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.agents import Registered, RunTasks
+from mesos_actor.protocol.messages.base import Record
+from mesos_actor.protocol.messages.history import (
     DAY_US,
     MAX_ROWS,
     AccountingState,
@@ -32,10 +33,9 @@ from ...protocol.messages.history import (
     TaskHistory,
     UsageHistory,
 )
-from ...protocol.messages.records import UserRecord
-from ...protocol.messages.values import Status
-from ...protocol.senders import Sender
-from .usage import MAX_DAYS, UsageCounters, UsageKey, by_wall_clock, instance_row, task_row
+from mesos_actor.protocol.messages.records import UserRecord
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.senders import Sender
 
 KEY = "accounting"
 TASK_PREFIX = "accounting/task/"

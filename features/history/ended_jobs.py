@@ -18,25 +18,32 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
-from ...actors.actor import Context, handles
-from ...actors.composition import on_event
-from ...actors.inspection.queries import View, framework_row, has_fields
-from ...actors.inspection.wall_times import row_by_wall_clock
-from ...actors.leader_term import LeaderTerm
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, FrameworkId, id_number
-from ...protocol.messages.ended_jobs import FindJobs, JobFilter, JobsFound
-from ...protocol.messages.history import ENDED_JOBS, FORGOTTEN_JOBS, Horizon
-from ...protocol.messages.jobs import ReadJob
-from ...protocol.messages.questions import Query, QueryResult
-from ...protocol.messages.registry import ClusterRecord, ClusterRecords, Command, FrameworkRecord
-from ...protocol.senders import Sender
-from ..jobs.hosting.requests import Jobs, LogArchive
-from .job_filter import cursor_after, cut_page, is_number, is_wanted, position_of, read_filter
-from .recorder import HISTORY, Recorder, by_wall_clock
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import on_event
+from mesos_actor.actors.inspection.queries import View, framework_row, has_fields
+from mesos_actor.actors.inspection.wall_times import row_by_wall_clock
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.history.job_filter import (
+    cursor_after,
+    cut_page,
+    is_number,
+    is_wanted,
+    position_of,
+    read_filter,
+)
+from mesos_actor.features.history.recorder import HISTORY, Recorder, by_wall_clock
+from mesos_actor.features.jobs.hosting.requests import Jobs, LogArchive
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, FrameworkId, id_number
+from mesos_actor.protocol.messages.ended_jobs import FindJobs, JobFilter, JobsFound
+from mesos_actor.protocol.messages.history import ENDED_JOBS, FORGOTTEN_JOBS, Horizon
+from mesos_actor.protocol.messages.jobs import ReadJob
+from mesos_actor.protocol.messages.questions import Query, QueryResult
+from mesos_actor.protocol.messages.registry import ClusterRecord, ClusterRecords, Command, FrameworkRecord
+from mesos_actor.protocol.senders import Sender
 
 if TYPE_CHECKING:
-    from ...protocol.rows.jobs import ForgottenJobs
+    from mesos_actor.protocol.rows.jobs import ForgottenJobs
 
 
 class JobRows(msgspec.Struct, frozen=True):

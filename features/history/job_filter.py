@@ -7,13 +7,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import id_number
-from ...protocol.messages.ended_jobs import JobFilter
-from ...protocol.messages.questions import MAX_PAGE, Query
-from ...protocol.messages.registry import FrameworkRecord
-from ...protocol.task_state import ENDED_JOB_STATES, state_of_outcome
-from ..jobs.summary import AGAIN_LABEL, CRON_LABEL
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.messages.ended_jobs import JobFilter
+from mesos_actor.protocol.messages.questions import MAX_PAGE, Query
+from mesos_actor.protocol.messages.registry import FrameworkRecord
+from mesos_actor.protocol.task_state import ENDED_JOB_STATES, state_of_outcome
 
 MAX_VALUES = 100
 """In one list of a filter."""

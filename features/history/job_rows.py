@@ -11,18 +11,18 @@ import zlib
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import FrameworkId, Principal, Role
-from ...protocol.messages.bounds import MAX_ID_CHARS
-from ...protocol.messages.history import MAX_RECORD_BYTES, FrameworkHistory
-from ...protocol.messages.jobs import KIND_LABEL, JobKind, StoredJob
-from ...protocol.messages.registry import FrameworkRecord
-from ...protocol.messages.values import FrameworkInfo
-from ..jobs.hosting.condensed import CondensedLog, condense_log
-from ..jobs.hosting.log import chunks_of
-from ..jobs.hosting.submission import SUBMISSION
-from ..jobs.summary import AGAIN_LABEL, CRON_LABEL
-from .common_words import COMMON_WORDS
-from .usage import MAX_MESSAGE_CHARS, MAX_NAME_CHARS
+from mesos_actor.features.history.common_words import COMMON_WORDS
+from mesos_actor.features.history.usage import MAX_MESSAGE_CHARS, MAX_NAME_CHARS
+from mesos_actor.features.jobs.hosting.condensed import CondensedLog, condense_log
+from mesos_actor.features.jobs.hosting.log import chunks_of
+from mesos_actor.features.jobs.hosting.submission import SUBMISSION
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL
+from mesos_actor.protocol.ids import FrameworkId, Principal, Role
+from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
+from mesos_actor.protocol.messages.history import MAX_RECORD_BYTES, FrameworkHistory
+from mesos_actor.protocol.messages.jobs import KIND_LABEL, JobKind, StoredJob
+from mesos_actor.protocol.messages.registry import FrameworkRecord
+from mesos_actor.protocol.messages.values import FrameworkInfo
 
 LENGTH_BYTES = 4
 FIRST_INDEX = 1 << 40

@@ -12,15 +12,16 @@ from itertools import chain, islice
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US, Context, handles
-from ...actors.composition import after_commit, on_event, timer
-from ...actors.leader_state.entries import AgentEntry, FrameworkEntry
-from ...actors.leader_state.registry_client import Operation
-from ...actors.leader_term import LeaderTerm
-from ...protocol.ids import Address, FrameworkId, Node, local
-from ...protocol.messages.clients import QueryResult
-from ...protocol.messages.ended_jobs import CancelReads, StoreJobs
-from ...protocol.messages.history import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import after_commit, on_event, timer
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.leader_state.registry_client import Operation
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.history.job_filter import log_bytes
+from mesos_actor.protocol.ids import Address, FrameworkId, Node, local
+from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.ended_jobs import CancelReads, StoreJobs
+from mesos_actor.protocol.messages.history import (
     HistoryConfirmed,
     HistoryRead,
     HistoryReplicated,
@@ -29,7 +30,7 @@ from ...protocol.messages.history import (
     ReportHistory,
     StoreHistory,
 )
-from ...protocol.messages.registry import (
+from mesos_actor.protocol.messages.registry import (
     AdmitFramework,
     ArchiveFrameworks,
     ClusterRecords,
@@ -38,9 +39,8 @@ from ...protocol.messages.registry import (
     CreateJob,
     FrameworkRecord,
 )
-from ...protocol.messages.scheduler import Refused
-from ...protocol.senders import Sender
-from .job_filter import log_bytes
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.senders import Sender
 
 HISTORY = local("history")
 TIMER = "recorder"

@@ -8,18 +8,18 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ...actors.agent_parts.launches import TaskOutcome
-from ...actors.agent_parts.workload import TaskRun
-from ...actors.wall_clock import WallClock
-from ...protocol.environment import GANG_SIZE
-from ...protocol.messages.history import DAY_US, REQUEUED, LaunchOrigin, TaskHistory, UsageHistory
-from ...protocol.messages.values import Command, FrameworkInfo, Status
-from ...protocol.priorities import priority_of
-from ...protocol.task_state import TaskState
-from ...protocol.variables import ESCAPE
-from ..jobs.batch.attempts import REQUEUE_LABEL, is_unfinished
-from ..jobs.batch.checkpoints import SOURCE_LABEL
-from ..jobs.specs.placeholders import ITEM
+from mesos_actor.actors.agent_parts.launches import TaskOutcome
+from mesos_actor.actors.agent_parts.workload import TaskRun
+from mesos_actor.actors.wall_clock import WallClock
+from mesos_actor.features.jobs.batch.attempts import REQUEUE_LABEL, is_unfinished
+from mesos_actor.features.jobs.batch.checkpoints import SOURCE_LABEL
+from mesos_actor.features.jobs.specs.placeholders import ITEM
+from mesos_actor.protocol.environment import GANG_SIZE
+from mesos_actor.protocol.messages.history import DAY_US, REQUEUED, LaunchOrigin, TaskHistory, UsageHistory
+from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Status
+from mesos_actor.protocol.priorities import priority_of
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.variables import ESCAPE
 
 MAX_MESSAGE_CHARS = 200
 MAX_NAME_CHARS = 100

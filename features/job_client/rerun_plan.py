@@ -13,14 +13,14 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import id_number
-from ...protocol.resources.ranges import canonical
-from ..jobs.batch.group import BatchGroup
-from ..jobs.batch.records import Leftover
-from ..jobs.batch.state import BatchState
-from ..jobs.specs.dependencies import FINISHED, SAME_INDEX
-from ..jobs.specs.fields import index_texts, nearest, parse_indexes
+from mesos_actor.features.jobs.batch.group import BatchGroup
+from mesos_actor.features.jobs.batch.records import Leftover
+from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.features.jobs.specs.dependencies import FINISHED, SAME_INDEX
+from mesos_actor.features.jobs.specs.fields import index_texts, nearest, parse_indexes
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.resources.ranges import canonical
 
 Selection = Mapping[str, set[int]]
 """A group's name -> some of its indexes."""

@@ -12,23 +12,23 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from ...actors.built_in_framework import BuiltInFramework
-from ...protocol import instructions, releases
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import FrameworkId, OperationId, id_error
-from ...protocol.messages.clients import QueryResult
-from ...protocol.messages.jobs import Restore
-from ...protocol.messages.scheduler import Instruction, OperationResult, Teardown
-from ...protocol.task_state import CANCELLED, HELD_BY_RESTORE
-from .batch.scheduler import Batch
-from .default_memory import MEMORY_SHARE, MemoryDefaults, questions_of, with_memory
-from .hosting.submission import Submission
-from .specs.cron import CronSpec, MakeSchedule, cron_spec
-from .specs.jobs import batch_spec
-from .summary import CRON_LABEL, is_over
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, MemoryDefaults, questions_of, with_memory
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.specs.cron import CronSpec, MakeSchedule, cron_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.summary import CRON_LABEL, is_over
+from mesos_actor.protocol import instructions, releases
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId, OperationId, id_error
+from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.jobs import Restore
+from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult, Teardown
+from mesos_actor.protocol.task_state import CANCELLED, HELD_BY_RESTORE
 
 if TYPE_CHECKING:
-    from ...protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 
 SCHEDULED_TIME = "MESOS_ACTOR_SCHEDULED_TIME"

@@ -12,12 +12,12 @@ from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ...protocol.messages.clients import Needs, QueryResult
-from ...protocol.resources.bundle import MILLI
+from mesos_actor.protocol.messages.clients import Needs, QueryResult
+from mesos_actor.protocol.resources.bundle import MILLI
 
 if TYPE_CHECKING:
-    from ...actors.built_in_framework import BuiltInFramework
-    from .specs.jobs import BatchSpec, TaskSpec
+    from mesos_actor.actors.built_in_framework import BuiltInFramework
+    from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 
 MEMORY_SHARE = "memory-share"
 """The query, the beginning of its operation ids, and the timer that repeats it."""

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from ...protocol.ids import AgentId
-from ...protocol.messages.values import Status
-from ...protocol.task_state import Reason, TaskState
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 FORGIVE_US = 8 * 3_600 * 1_000_000
 """An attempt forgives one earlier loss for each such time that it runs."""

@@ -12,9 +12,9 @@ import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple, TypeVar, cast
 
-from ...protocol.errors import InvalidInput
-from ...protocol.variables import ESCAPE
-from .specs.services import STOP_FIRST, service_spec
+from mesos_actor.features.jobs.specs.services import STOP_FIRST, service_spec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.variables import ESCAPE
 
 T = TypeVar("T")
 Table = dict[str, Any]

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ...protocol.ids import AgentId
-from ...protocol.messages.values import Offer, Status, VolumeMount
-from ...protocol.resources import ranges
-from ...protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.values import Offer, Status, VolumeMount
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resource, Resources
 
 UNLISTED = "unlisted_ports"
 """The name under which `HostPorts` adds `Offer.unlisted_ports` to an offer's resources. Only fixed ports use them."""

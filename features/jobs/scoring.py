@@ -12,10 +12,10 @@ from itertools import islice
 
 import msgspec
 
-from ...actors.constraints import Constraint, Operator, Site, parse_constraint, site_of
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import AgentId, TaskId
-from ...protocol.messages.values import Offer
+from mesos_actor.actors.constraints import Constraint, Operator, Site, parse_constraint, site_of
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.messages.values import Offer
 
 PREFIX = "site/"
 MIN_PRUNED = 100

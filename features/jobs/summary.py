@@ -8,10 +8,10 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from ...protocol.task_state import HELD_BY_RESTORE, JobState, state_of_outcome
+from mesos_actor.protocol.task_state import HELD_BY_RESTORE, JobState, state_of_outcome
 
 if TYPE_CHECKING:
-    from ...protocol.rows.jobs import JobRow, JobStanding, ProgressCounts
+    from mesos_actor.protocol.rows.jobs import JobRow, JobStanding, ProgressCounts
 
 
 CRON_LABEL = "mesos-actor/cron"

@@ -10,29 +10,29 @@ from collections.abc import Sequence
 
 import msgspec
 
-from ...actors.actor import Context, handles
-from ...protocol.ids import Address, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.http import ActorFailed, FrameworkOver, HttpGone, HttpRequest
-from ...protocol.messages.scheduler import ASK_ELSEWHERE, Refused
-from ...protocol.messages.watching import Watch
-from ...protocol.resources.bundle import Attributes
-from ...protocol.senders import Sender
-from ..gateway import routes
-from ..gateway.answers import answer
-from ..gateway.mirroring.feed import Feed, FeedActor
-from ..gateway.mirroring.mirror import Event, Mirror
-from ..gateway.orders import Orders
-from ..page.polls import Polls
-from ..page.server import Page
-from ..page.sign_in import SESSION_PREFIX, SignInRoute
-from .master.endpoints import EndpointOrders, Endpoints
-from .master.event_streams import EventStreams
-from .master.facts import MEASURE_TERM, Facts
-from .master.operator_api import OperatorApi
-from .scheduler.admission import Admission
-from .scheduler.native_drivers import NativeDrivers
-from .scheduler.scheduler_api import SchedulerApi
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.features.gateway import routes
+from mesos_actor.features.gateway.answers import answer
+from mesos_actor.features.gateway.mirroring.feed import Feed, FeedActor
+from mesos_actor.features.gateway.mirroring.mirror import Event, Mirror
+from mesos_actor.features.gateway.orders import Orders
+from mesos_actor.features.mesos_api.master.endpoints import EndpointOrders, Endpoints
+from mesos_actor.features.mesos_api.master.event_streams import EventStreams
+from mesos_actor.features.mesos_api.master.facts import MEASURE_TERM, Facts
+from mesos_actor.features.mesos_api.master.operator_api import OperatorApi
+from mesos_actor.features.mesos_api.scheduler.admission import Admission
+from mesos_actor.features.mesos_api.scheduler.native_drivers import NativeDrivers
+from mesos_actor.features.mesos_api.scheduler.scheduler_api import SchedulerApi
+from mesos_actor.features.page.polls import Polls
+from mesos_actor.features.page.server import Page
+from mesos_actor.features.page.sign_in import SESSION_PREFIX, SignInRoute
+from mesos_actor.protocol.ids import Address, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import ActorFailed, FrameworkOver, HttpGone, HttpRequest
+from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, Refused
+from mesos_actor.protocol.messages.watching import Watch
+from mesos_actor.protocol.resources.bundle import Attributes
+from mesos_actor.protocol.senders import Sender
 
 PARTS = (Feed, Orders, EventStreams, Facts, Admission, SchedulerApi, NativeDrivers, Page, Polls)
 """The gateway's parts that have message handlers."""

@@ -8,24 +8,24 @@ from __future__ import annotations
 
 from functools import partial
 
-from ...actors.actor import Context, handles
-from ...actors.agent import Agent
-from ...actors.composition import on_event
-from ...protocol.ids import Address
-from ...protocol.messages.http import HttpDrained, HttpGone, HttpRequest
-from ...protocol.ownership import EXECUTOR_PRINCIPAL
-from ...protocol.senders import Sender
-from ..gateway.answers import CallError
-from ..gateway.routes import Route, dispatch
-from .agent.endpoints import AgentEndpoints
-from .agent.executor_api import ExecutorApi
-from .agent.files import FileServer
-from .agent.measurements import FAMILIES, Measurements
-from .agent.native_executors import RECEIVED, NativeExecutors
-from .agent.nested_containers import RECORDIO, NestedContainers
-from .agent.operator_api import AgentOperatorApi
-from .agent.view import AgentView
-from .master.process_endpoints import ProcessEndpoints
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent import Agent
+from mesos_actor.actors.composition import on_event
+from mesos_actor.features.gateway.answers import CallError
+from mesos_actor.features.gateway.routes import Route, dispatch
+from mesos_actor.features.mesos_api.agent.endpoints import AgentEndpoints
+from mesos_actor.features.mesos_api.agent.executor_api import ExecutorApi
+from mesos_actor.features.mesos_api.agent.files import FileServer
+from mesos_actor.features.mesos_api.agent.measurements import FAMILIES, Measurements
+from mesos_actor.features.mesos_api.agent.native_executors import RECEIVED, NativeExecutors
+from mesos_actor.features.mesos_api.agent.nested_containers import RECORDIO, NestedContainers
+from mesos_actor.features.mesos_api.agent.operator_api import AgentOperatorApi
+from mesos_actor.features.mesos_api.agent.view import AgentView
+from mesos_actor.features.mesos_api.master.process_endpoints import ProcessEndpoints
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.http import HttpDrained, HttpGone, HttpRequest
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
+from mesos_actor.protocol.senders import Sender
 
 READONLY = "mesos-agent-readonly"
 READWRITE = "mesos-agent-readwrite"

@@ -12,17 +12,17 @@ from typing import Annotated, Literal, get_args
 
 import msgspec
 
-from ...actors.actor import Context
-from ...protocol import instructions
-from ...protocol.ids import AgentId, FrameworkId, OperationId, TaskId
-from ...protocol.messages.bounds import MAX_ID_CHARS
-from ...protocol.messages.clients import Instruct, KillByOperator, Order
-from ...protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
-from ...protocol.messages.http import HttpRequest
-from ...protocol.messages.scheduler import Teardown
-from ..gateway.answers import JSON, CallError, check_method
-from ..gateway.mirroring.mirror import Mirror
-from ..gateway.orders import Orders, status_of
+from mesos_actor.actors.actor import Context
+from mesos_actor.features.gateway.answers import JSON, CallError, check_method
+from mesos_actor.features.gateway.mirroring.mirror import Mirror
+from mesos_actor.features.gateway.orders import Orders, status_of
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, TaskId
+from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
+from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, Order
+from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
+from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.messages.scheduler import Teardown
 
 MAX_BODY_BYTES = 16 << 10
 MAX_DEADLINE_S = 365 * 24 * 3600

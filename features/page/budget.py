@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...actors.actor import SECOND_US
+from mesos_actor.actors.actor import SECOND_US
 
 ROWS_PER_TILE = 10
 ROWS_PER_REQUEST = 1_000

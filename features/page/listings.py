@@ -6,17 +6,17 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ...protocol.messages import questions
-from ...protocol.messages.history import ENDED_JOBS, QueryHistory
-from ...protocol.task_state import TaskState
-from ..gateway.answers import CallError
-from ..jobs.summary import CRON_LABEL
-from .lookups import FAILURES, UNSET, mirror_job, mirror_task
-from .scene import DEFAULT_ROWS, Query, Scene, number
-from .views import framework_row, task_row
+from mesos_actor.features.gateway.answers import CallError
+from mesos_actor.features.jobs.summary import CRON_LABEL
+from mesos_actor.features.page.lookups import FAILURES, UNSET, mirror_job, mirror_task
+from mesos_actor.features.page.scene import DEFAULT_ROWS, Query, Scene, number
+from mesos_actor.features.page.views import framework_row, task_row
+from mesos_actor.protocol.messages import questions
+from mesos_actor.protocol.messages.history import ENDED_JOBS, QueryHistory
+from mesos_actor.protocol.task_state import TaskState
 
 if TYPE_CHECKING:
-    from ...protocol.rows import JsonObject
+    from mesos_actor.protocol.rows import JsonObject
 
 _JOB_FILTERS = ("name", "numbers", "owner", "state", "cron_ids")
 _STATES = {

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from ...actors.actor import Context, handles
-from ...protocol.ids import Address
-from ...protocol.messages.base import Message
-from ...protocol.messages.http import HttpGone, HttpRequest
-from ...protocol.messages.scheduler import ASK_ELSEWHERE, Refused
-from ...protocol.senders import Sender
-from ..gateway import routes
-from ..gateway.answers import answer
-from ..gateway.mirroring.feed import Feed, FeedActor
-from ..gateway.mirroring.mirror import Mirror
-from ..gateway.orders import Orders
-from .server import Page
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.features.gateway import routes
+from mesos_actor.features.gateway.answers import answer
+from mesos_actor.features.gateway.mirroring.feed import Feed, FeedActor
+from mesos_actor.features.gateway.mirroring.mirror import Mirror
+from mesos_actor.features.gateway.orders import Orders
+from mesos_actor.features.page.server import Page
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import HttpGone, HttpRequest
+from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, Refused
+from mesos_actor.protocol.senders import Sender
 
 
 class PageServer(FeedActor):

@@ -13,29 +13,38 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US, Context
-from ...protocol.backoff import Backoff
-from ...protocol.fair_bounds import evicted
-from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, Role, id_number, is_sidecar
-from ...protocol.messages.base import Message
-from ...protocol.messages.bounds import MAX_ID_CHARS
-from ...protocol.messages.history import ENDED_JOBS, QueryHistory
-from ...protocol.messages.jobs import KIND_LABEL, ReadJob
-from ...protocol.messages.page import AskOnBehalf
-from ...protocol.messages.questions import Query, QueryResult, Refused
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.messages.watching import FrameworkRow, TaskRow
-from ...protocol.ownership import TRUSTED
-from ...protocol.resources.bundle import MILLI, Resources
-from ...protocol.task_state import TaskState, state_of_outcome
-from ..gateway.mirroring.mirrored_state import MirroredFramework
-from ..history.job_filter import is_number
-from ..jobs.summary import CRON_LABEL
-from .visibility import Visibility
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredFramework
+from mesos_actor.features.history.job_filter import is_number
+from mesos_actor.features.jobs.summary import CRON_LABEL
+from mesos_actor.features.page.visibility import Visibility
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.fair_bounds import evicted
+from mesos_actor.protocol.ids import (
+    Address,
+    ContainerId,
+    FrameworkId,
+    OperationId,
+    Principal,
+    Role,
+    id_number,
+    is_sidecar,
+)
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
+from mesos_actor.protocol.messages.history import ENDED_JOBS, QueryHistory
+from mesos_actor.protocol.messages.jobs import KIND_LABEL, ReadJob
+from mesos_actor.protocol.messages.page import AskOnBehalf
+from mesos_actor.protocol.messages.questions import Query, QueryResult, Refused
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.messages.watching import FrameworkRow, TaskRow
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.resources.bundle import MILLI, Resources
+from mesos_actor.protocol.task_state import TaskState, state_of_outcome
 
 if TYPE_CHECKING:
-    from ...protocol.rows.jobs import JobRow
-    from ...protocol.rows.tasks import PastTask
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import PastTask
 
 MAX_LOOKUPS = 1_000
 RETRY_US = 3 * SECOND_US

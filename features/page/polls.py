@@ -10,14 +10,14 @@ from typing import Any
 
 import msgspec
 
-from ...actors.actor import SECOND_US, Context, handles
-from ...protocol.fair_bounds import evicted
-from ...protocol.ids import Address, Node, OperationId, address, node_of
-from ...protocol.messages.clients import Query, QueryResult
-from ...protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF
-from ...protocol.messages.raft import DescribeMember, MemberDescription
-from ...protocol.senders import Sender
-from ..gateway.mirroring.feed import Feed
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.features.gateway.mirroring.feed import Feed
+from mesos_actor.protocol.fair_bounds import evicted
+from mesos_actor.protocol.ids import Address, Node, OperationId, address, node_of
+from mesos_actor.protocol.messages.clients import Query, QueryResult
+from mesos_actor.protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF
+from mesos_actor.protocol.messages.raft import DescribeMember, MemberDescription
+from mesos_actor.protocol.senders import Sender
 
 PREFIX = "page-"
 """The start of the operation ids of all requests that the page makes."""

@@ -20,34 +20,34 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US, Context
-from ...actors.composition import timer
-from ...protocol import instructions
-from ...protocol.curves import Curve
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.bounds import MAX_ID_CHARS
-from ...protocol.messages.clients import Instruct, Query, QueryResult
-from ...protocol.messages.containers import CURVE, FileData, FileList, ListFiles, ReadFile
-from ...protocol.messages.history import QueryHistory
-from ...protocol.messages.http import Headers, HttpRequest, HttpResponse
-from ...protocol.messages.jobs import JobPage, ReadJob
-from ...protocol.messages.page import ReadReport
-from ...protocol.messages.scheduler import OperationResult, Refused
-from ..gateway import routes
-from ..gateway.answers import HTTP, JSON, CallError, check_method
-from ..gateway.mirroring.feed import Feed
-from ..gateway.mirroring.mirrored_state import MirroredFramework
-from ..jobs.hosting.log import JobLog
-from ..jobs.hosting.submission import SUBMISSION, read_state
-from ..jobs.specs.definition import definition_text
-from . import listings
-from .budget import ROWS_PER_REQUEST, Budget
-from .lookups import UNSET, on_behalf
-from .scene import Scene, number
-from .views import kind_of
-from .visibility import Visibility
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import timer
+from mesos_actor.features.gateway import routes
+from mesos_actor.features.gateway.answers import HTTP, JSON, CallError, check_method
+from mesos_actor.features.gateway.mirroring.feed import Feed
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredFramework
+from mesos_actor.features.jobs.hosting.log import JobLog
+from mesos_actor.features.jobs.hosting.submission import SUBMISSION, read_state
+from mesos_actor.features.jobs.specs.definition import definition_text
+from mesos_actor.features.page import listings
+from mesos_actor.features.page.budget import ROWS_PER_REQUEST, Budget
+from mesos_actor.features.page.lookups import UNSET, on_behalf
+from mesos_actor.features.page.scene import Scene, number
+from mesos_actor.features.page.views import kind_of
+from mesos_actor.features.page.visibility import Visibility
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.curves import Curve
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
+from mesos_actor.protocol.messages.clients import Instruct, Query, QueryResult
+from mesos_actor.protocol.messages.containers import CURVE, FileData, FileList, ListFiles, ReadFile
+from mesos_actor.protocol.messages.history import QueryHistory
+from mesos_actor.protocol.messages.http import Headers, HttpRequest, HttpResponse
+from mesos_actor.protocol.messages.jobs import JobPage, ReadJob
+from mesos_actor.protocol.messages.page import ReadReport
+from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 
 MAX_READS = 200
 """Limit on unanswered reads. A team gets half of what the others leave."""

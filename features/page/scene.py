@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
-from ...actors.problems.masters import HEAVY_USER
-from ...protocol.messages.events import ROLE_EVENT_KINDS
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.messages.watching import TaskRow
-from .lookups import Finder
-from .polls import Polls
-from .tiles import Tiles, Usage
-from .visibility import Visibility
+from mesos_actor.actors.problems.masters import HEAVY_USER
+from mesos_actor.features.page.lookups import Finder
+from mesos_actor.features.page.polls import Polls
+from mesos_actor.features.page.tiles import Tiles, Usage
+from mesos_actor.features.page.visibility import Visibility
+from mesos_actor.protocol.messages.events import ROLE_EVENT_KINDS
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.messages.watching import TaskRow
 
 if TYPE_CHECKING:
-    from ...protocol.rows import JsonObject
+    from mesos_actor.protocol.rows import JsonObject
 
 
 Parts = dict[str, Any]

@@ -17,30 +17,30 @@ from typing import Any
 
 import msgspec
 
-from ...actors.actor import SECOND_US, Context, handles
-from ...actors.composition import timer
-from ...actors.file_cursor import FileCursor
-from ...protocol.ids import Address, OperationId
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import FileData, ReadFile
-from ...protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
-from ...protocol.messages.scheduler import Refused
-from ...protocol.senders import Sender
-from ...protocol.task_state import TERMINAL, TaskState
-from ...protocol.validation.output_limit import head_of
-from ..gateway import routes
-from ..gateway.answers import HTTP, JSON, CallError, WrongMethod, answer, check_method
-from ..gateway.mirroring.feed import Feed
-from ..gateway.orders import Orders
-from .actions import Actions
-from .budget import ROWS_PER_REQUEST, ROWS_PER_TILE, Budget
-from .lookups import ASKING, Finder, Lookups
-from .polls import PREFIX, Polls
-from .reads import Reads
-from .scene import FollowedTask, Parts, Scene
-from .tiles import SAMPLE_US, Tiles, Usage
-from .views import VIEWS, summary
-from .visibility import Visibility
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.file_cursor import FileCursor
+from mesos_actor.features.gateway import routes
+from mesos_actor.features.gateway.answers import HTTP, JSON, CallError, WrongMethod, answer, check_method
+from mesos_actor.features.gateway.mirroring.feed import Feed
+from mesos_actor.features.gateway.orders import Orders
+from mesos_actor.features.page.actions import Actions
+from mesos_actor.features.page.budget import ROWS_PER_REQUEST, ROWS_PER_TILE, Budget
+from mesos_actor.features.page.lookups import ASKING, Finder, Lookups
+from mesos_actor.features.page.polls import PREFIX, Polls
+from mesos_actor.features.page.reads import Reads
+from mesos_actor.features.page.scene import FollowedTask, Parts, Scene
+from mesos_actor.features.page.tiles import SAMPLE_US, Tiles, Usage
+from mesos_actor.features.page.views import VIEWS, summary
+from mesos_actor.features.page.visibility import Visibility
+from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import FileData, ReadFile
+from mesos_actor.protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.protocol.validation.output_limit import head_of
 
 TICK_US = 250_000
 """Interval at which changed hosts are sent."""

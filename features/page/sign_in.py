@@ -11,14 +11,14 @@ import re
 
 from msgspec.structs import replace
 
-from ...actors.actor import Context
-from ...protocol.ids import OperationId
-from ...protocol.keys import SPENT_LINK, secret_digest
-from ...protocol.messages.access import SignIn
-from ...protocol.messages.http import HttpRequest
-from ..gateway.answers import CallError, check_method
-from ..gateway.mirroring.mirror import Mirror
-from ..gateway.orders import Orders, status_of
+from mesos_actor.actors.actor import Context
+from mesos_actor.features.gateway.answers import CallError, check_method
+from mesos_actor.features.gateway.mirroring.mirror import Mirror
+from mesos_actor.features.gateway.orders import Orders, status_of
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.keys import SPENT_LINK, secret_digest
+from mesos_actor.protocol.messages.access import SignIn
+from mesos_actor.protocol.messages.http import HttpRequest
 
 SESSION_PREFIX = "session~"
 SESSION = re.compile(f"{SESSION_PREFIX}[0-9a-f]{{64}}")

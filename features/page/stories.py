@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from ...actors.actor import SECOND_US
+from mesos_actor.actors.actor import SECOND_US
 
 Event = dict[str, Any]
 

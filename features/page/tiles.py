@@ -12,13 +12,13 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ...actors.actor import SECOND_US
-from ...protocol.ids import AgentId, id_number
-from ...protocol.messages.watching import HIDDEN, AgentRow
-from ...protocol.resources.bundle import MILLI, Resources
-from ...protocol.task_state import TERMINAL
-from ..gateway.mirroring.mirrored_state import MirroredAgent, MirroredState
-from .visibility import OTHERS, Visibility
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredState
+from mesos_actor.features.page.visibility import OTHERS, Visibility
+from mesos_actor.protocol.ids import AgentId, id_number
+from mesos_actor.protocol.messages.watching import HIDDEN, AgentRow
+from mesos_actor.protocol.resources.bundle import MILLI, Resources
+from mesos_actor.protocol.task_state import TERMINAL
 
 # -- tiles -------------------------------------------------------------------------------------------------------------
 

@@ -14,31 +14,31 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict
 
-from ...actors.access.visibility import restricted_agent
-from ...actors.actor import SECOND_US
-from ...actors.constraints import site_of
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, id_number, node_of
-from ...protocol.messages.jobs import KIND_LABEL, Pending
-from ...protocol.messages.jobs import KINDS as JOB_KINDS
-from ...protocol.messages.values import Offer
-from ...protocol.messages.watching import TaskRow
-from ...protocol.resources.bundle import MILLI, Resources, total
-from ...protocol.task_state import TERMINAL, TaskState
-from ...protocol.validation.quotas import lineage
-from ..gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
-from ..jobs import summary as jobs
-from ..jobs.scoring import Placement
-from .lookups import FAILURES, tasks_of
-from .polls import STALE_US
-from .scene import MAX_ROWS, FollowedTask, Parts, Query, Scene, limit_of, number
-from .stories import Event, Story, stories
-from .tiles import KINDS, Load, Tile, add, amounts, by_role, host_state, load_of
-from .visibility import OTHERS, Visibility
+from mesos_actor.actors.access.visibility import restricted_agent
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.constraints import site_of
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
+from mesos_actor.features.jobs import summary as jobs
+from mesos_actor.features.jobs.scoring import Placement
+from mesos_actor.features.page.lookups import FAILURES, tasks_of
+from mesos_actor.features.page.polls import STALE_US
+from mesos_actor.features.page.scene import MAX_ROWS, FollowedTask, Parts, Query, Scene, limit_of, number
+from mesos_actor.features.page.stories import Event, Story, stories
+from mesos_actor.features.page.tiles import KINDS, Load, Tile, add, amounts, by_role, host_state, load_of
+from mesos_actor.features.page.visibility import OTHERS, Visibility
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, FrameworkId, OfferId, Role, id_number, node_of
+from mesos_actor.protocol.messages.jobs import KIND_LABEL, Pending
+from mesos_actor.protocol.messages.jobs import KINDS as JOB_KINDS
+from mesos_actor.protocol.messages.values import Offer
+from mesos_actor.protocol.messages.watching import TaskRow
+from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.protocol.validation.quotas import lineage
 
 if TYPE_CHECKING:
-    from ...protocol.rows import JsonObject
-    from ...protocol.rows.jobs import JobStanding
+    from mesos_actor.protocol.rows import JsonObject
+    from mesos_actor.protocol.rows.jobs import JobStanding
 
 
 # -- tasks -------------------------------------------------------------------------------------------------------------

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.ids import AgentId, FrameworkId, Role, id_number
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.messages.watching import HIDDEN
-from ..gateway.mirroring.mirrored_state import MirroredFramework, MirroredState
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredFramework, MirroredState
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, id_number
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.messages.watching import HIDDEN
 
 OTHERS = ""
 """The role under which the use of all hidden roles is summed."""

@@ -13,7 +13,7 @@ from collections import Counter
 
 import msgspec
 
-from .world import World
+from mesos_actor.features.pmi.world import World
 
 
 class _Message(msgspec.Struct, frozen=True, tag=True):

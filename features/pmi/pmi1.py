@@ -9,7 +9,7 @@ import json
 import re
 from itertools import groupby
 
-from .world import World
+from mesos_actor.features.pmi.world import World
 
 PROTOCOL = "PMI-1"
 MAX_VALUE_BYTES = 1024

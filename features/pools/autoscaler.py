@@ -12,22 +12,35 @@ from itertools import count, islice
 
 from msgspec.structs import replace
 
-from ...actors.access.job_keys import public_key_of
-from ...actors.actor import SECOND_US, Context, handles
-from ...actors.composition import after_commit, on_event, recovers, timer
-from ...actors.inspection.queries import Candidate, View
-from ...actors.inspection.supply import HostSupply, HostWait, PossibleHosts
-from ...actors.leader_state.entries import AgentEntry
-from ...actors.leader_state.registry_client import Operation, request_of
-from ...actors.leader_term import LeaderTerm
-from ...actors.metrics.series import Metrics
-from ...actors.problems.obstacles import AnyAgent
-from ...actors.problems.problem import Problem
-from ...actors.scheduling import NEVER_US
-from ...protocol.ids import Address, FrameworkId, local
-from ...protocol.keys import key_id
-from ...protocol.messages.hosts import ApplyPool, Cordon, Drain, PoolHost, PoolState, ProviderAnswer, RemovePool
-from ...protocol.messages.registry import (
+from mesos_actor.actors.access.job_keys import public_key_of
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import after_commit, on_event, recovers, timer
+from mesos_actor.actors.inspection.queries import Candidate, View
+from mesos_actor.actors.inspection.supply import HostSupply, HostWait, PossibleHosts
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.leader_state.registry_client import Operation, request_of
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.metrics.series import Metrics
+from mesos_actor.actors.problems.obstacles import AnyAgent
+from mesos_actor.actors.problems.problem import Problem
+from mesos_actor.actors.scheduling import NEVER_US
+from mesos_actor.features.pools import reports
+from mesos_actor.features.pools.lifecycle import MAX_CALLS, PROBE_AFTER_FAILURES, Lifecycle
+from mesos_actor.features.pools.names import RANDOM_BITS, make_name, slot_of
+from mesos_actor.features.pools.needs import HostLaunch, Needs
+from mesos_actor.features.pools.survey import count_work, describe_host, find_cordons, find_ephemeral_agents
+from mesos_actor.protocol.ids import Address, FrameworkId, local
+from mesos_actor.protocol.keys import key_id
+from mesos_actor.protocol.messages.hosts import (
+    ApplyPool,
+    Cordon,
+    Drain,
+    PoolHost,
+    PoolState,
+    ProviderAnswer,
+    RemovePool,
+)
+from mesos_actor.protocol.messages.registry import (
     Committed,
     DropPool,
     InvitationRecord,
@@ -38,13 +51,8 @@ from ...protocol.messages.registry import (
     SetPoolState,
     read_key,
 )
-from ...protocol.ownership import LOCAL
-from ...protocol.senders import Sender
-from . import reports
-from .lifecycle import MAX_CALLS, PROBE_AFTER_FAILURES, Lifecycle
-from .names import RANDOM_BITS, make_name, slot_of
-from .needs import HostLaunch, Needs
-from .survey import count_work, describe_host, find_cordons, find_ephemeral_agents
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.senders import Sender
 
 PROVIDERS = local("providers")
 TIMER = "host-pools"

@@ -22,15 +22,23 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ...actors.leader_state.entries import AgentEntry
-from ...actors.problems.obstacles import AnyAgent
-from ...protocol.backoff import Backoff
-from ...protocol.durations import exact_text
-from ...protocol.messages.hosts import CallProvider, Cordon, Pool, PoolHost, PoolState, ProviderAction, ProviderAnswer
-from ...protocol.messages.registry import PoolRecord
-from ...protocol.validation.hosts import MAX_POOL_HOSTS
-from .names import is_own
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.problems.obstacles import AnyAgent
+from mesos_actor.features.pools.names import is_own
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.durations import exact_text
+from mesos_actor.protocol.messages.hosts import (
+    CallProvider,
+    Cordon,
+    Pool,
+    PoolHost,
+    PoolState,
+    ProviderAction,
+    ProviderAnswer,
+)
+from mesos_actor.protocol.messages.registry import PoolRecord
+from mesos_actor.protocol.validation.hosts import MAX_POOL_HOSTS
 
 FIRST_BACKOFF_US = 5 * SECOND_US
 MAX_BACKOFF_US = 1_800 * SECOND_US

@@ -7,16 +7,13 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from ...actors.actor import SECOND_US
-from ...actors.inspection.demand import QuotaRoom, Unmet, waiting_work
-from ...actors.inspection.queries import View
-from ...actors.inspection.supply import HostWait
-from ...protocol.ids import FrameworkId
-from ...protocol.messages.hosts import PoolState
-from ...protocol.validation.time_limits import exceeds
-from .lifecycle import Lifecycle
-from .planning import CapacityPlan, PlannedHost, PlannedPlacement, PoolSupply
-from .survey import (
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.inspection.demand import QuotaRoom, Unmet, waiting_work
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.inspection.supply import HostWait
+from mesos_actor.features.pools.lifecycle import Lifecycle
+from mesos_actor.features.pools.planning import CapacityPlan, PlannedHost, PlannedPlacement, PoolSupply
+from mesos_actor.features.pools.survey import (
     count_peers,
     find_host_services,
     find_hosts_kept_for_gangs,
@@ -24,6 +21,9 @@ from .survey import (
     measure_agent,
     measure_new_host,
 )
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.hosts import PoolState
+from mesos_actor.protocol.validation.time_limits import exceeds
 
 UNUSED_US = 60 * SECOND_US
 BARRED_US = 3_600 * SECOND_US

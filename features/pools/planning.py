@@ -13,14 +13,14 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ...actors.constraints import Constraint, Operator
-from ...actors.inspection.demand import QuotaRoom, Unmet
-from ...actors.scheduling import ALL_SLOTS, HostSpec, Load, Peers, Request, Room, Window, fit
-from ...protocol.ids import AgentId
-from ...protocol.messages.hosts import POOL_ATTRIBUTE, Pool
-from ...protocol.messages.values import AgentInfo, Demand
-from ...protocol.resources import ranges
-from ...protocol.resources.ranges import Ranges
+from mesos_actor.actors.constraints import Constraint, Operator
+from mesos_actor.actors.inspection.demand import QuotaRoom, Unmet
+from mesos_actor.actors.scheduling import ALL_SLOTS, HostSpec, Load, Peers, Request, Room, Window, fit
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.hosts import POOL_ATTRIBUTE, Pool
+from mesos_actor.protocol.messages.values import AgentInfo, Demand
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.ranges import Ranges
 
 MAX_WORK = 20_000
 """Comparisons of a demand with a host or a constraint, in one plan. Later work waits for another."""

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from ...actors.actor import SECOND_US
-from ...actors.inspection.queries import amounts
-from ...actors.metrics.series import Metrics, series
-from ...actors.problems.obstacles import AnyAgent
-from ...actors.problems.problem import Problem, command
-from ...protocol.durations import rounded_up
-from ...protocol.messages.hosts import PoolHost
-from .lifecycle import Lifecycle
-from .survey import describe_host
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.inspection.queries import amounts
+from mesos_actor.actors.metrics.series import Metrics, series
+from mesos_actor.actors.problems.obstacles import AnyAgent
+from mesos_actor.actors.problems.problem import Problem, command
+from mesos_actor.features.pools.lifecycle import Lifecycle
+from mesos_actor.features.pools.survey import describe_host
+from mesos_actor.protocol.durations import rounded_up
+from mesos_actor.protocol.messages.hosts import PoolHost
 
 if TYPE_CHECKING:
-    from ...protocol.rows.hosts import PoolRow
+    from mesos_actor.protocol.rows.hosts import PoolRow
 
 HOUR_US = 3_600 * SECOND_US
 SHOWN_US = 600 * SECOND_US

@@ -6,12 +6,12 @@ from typing import Any, ClassVar, Literal
 
 import msgspec
 
-from ...protocol.durations import duration_ms
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.hosts import Pool
-from ...protocol.resources.bundle import Attributes, Resources
-from ...protocol.validation.hosts import pool_error
-from ..jobs.specs.conversion import convert
+from mesos_actor.features.jobs.specs.conversion import convert
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.hosts import Pool
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from mesos_actor.protocol.validation.hosts import pool_error
 
 
 class ProviderTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

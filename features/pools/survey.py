@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from ...actors.actor import SECOND_US
-from ...actors.inspection.demand import Unmet
-from ...actors.inspection.queries import View
-from ...actors.leader_state.cluster_state import ClusterState
-from ...actors.leader_state.entries import AgentEntry
-from ...actors.problems.obstacles import AnyAgent
-from ...actors.scheduling import Peers, Request
-from ...protocol.ids import Address
-from ...protocol.messages.hosts import POOL_ATTRIBUTE, Cordon, Pool
-from ...protocol.messages.values import AgentInfo, Demand
-from ...protocol.resources.bundle import Attributes, Resources
-from .planning import PlannedHost
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.inspection.demand import Unmet
+from mesos_actor.actors.inspection.queries import View
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.problems.obstacles import AnyAgent
+from mesos_actor.actors.scheduling import Peers, Request
+from mesos_actor.features.pools.planning import PlannedHost
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.hosts import POOL_ATTRIBUTE, Cordon, Pool
+from mesos_actor.protocol.messages.values import AgentInfo, Demand
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
 JUST_JOINED_US = 35 * SECOND_US
 """Longer than a host is kept for the services with `every_host`."""

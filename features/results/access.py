@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...actors.actor import Context, handles
-from ...actors.agent_parts.client_requests import read_refusal_text
-from ...actors.leader_state.entries import AgentEntry
-from ...actors.leader_term import LeaderTerm
-from ...protocol.ids import Address
-from ...protocol.messages.containers import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.client_requests import read_refusal_text
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.results.workdirs import RESULTS, workdir_reply
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.containers import (
     ArchiveAnswer,
     AskArchive,
     FindRemovals,
@@ -18,9 +19,8 @@ from ...protocol.messages.containers import (
     RemovalsFound,
     SaveResults,
 )
-from ...protocol.messages.scheduler import Refused
-from ...protocol.senders import Sender
-from .workdirs import RESULTS, workdir_reply
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.senders import Sender
 
 
 class ResultsAccess:

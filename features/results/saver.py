@@ -12,16 +12,19 @@ from itertools import chain, islice
 from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US, Context, handles
-from ...actors.agent import Agent, ResultKeeper
-from ...actors.agent_parts.workload import TaskRun
-from ...actors.composition import on_event, timer
-from ...protocol.environment import INDEX
-from ...protocol.flow import STORE_WINDOW_BYTES, Flow
-from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, id_number
-from ...protocol.messages.agents import Vacate, Vacated
-from ...protocol.messages.base import Record
-from ...protocol.messages.containers import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent import Agent, ResultKeeper
+from mesos_actor.actors.agent_parts.workload import TaskRun
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.features.history.accountant import Accountant
+from mesos_actor.features.jobs.batch.output_names import result_path
+from mesos_actor.features.results.upload import ENTRY_BYTES, Sandbox, Steps, Upload, normalize
+from mesos_actor.protocol.environment import INDEX
+from mesos_actor.protocol.flow import STORE_WINDOW_BYTES, Flow
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, id_number
+from mesos_actor.protocol.messages.agents import Vacate, Vacated
+from mesos_actor.protocol.messages.base import Record
+from mesos_actor.protocol.messages.containers import (
     STREAMS,
     FetchNoted,
     FileData,
@@ -30,14 +33,11 @@ from ...protocol.messages.containers import (
     ResultsSaved,
     SaveResults,
 )
-from ...protocol.messages.records import UserRecord
-from ...protocol.messages.values import FrameworkInfo, Status, TaskReport
-from ...protocol.ownership import may_act_for
-from ...protocol.senders import Sender
-from ...protocol.task_state import TaskState
-from ..history.accountant import Accountant
-from ..jobs.batch.output_names import result_path
-from .upload import ENTRY_BYTES, Sandbox, Steps, Upload, normalize
+from mesos_actor.protocol.messages.records import UserRecord
+from mesos_actor.protocol.messages.values import FrameworkInfo, Status, TaskReport
+from mesos_actor.protocol.ownership import may_act_for
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TaskState
 
 KEY_PREFIX = "results/"
 SAVED_PREFIX = "saved-results/"

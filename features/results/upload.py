@@ -12,10 +12,10 @@ from typing import Any, TypeAlias, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ...protocol.flow import PIECE_BYTES
-from ...protocol.ids import ContainerId, FrameworkId, OperationId
-from ...protocol.messages.bounds import MAX_FEW
-from ...protocol.messages.containers import (
+from mesos_actor.protocol.flow import PIECE_BYTES
+from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.containers import (
     CURVE,
     STEP_LOG,
     STREAMS,
@@ -26,8 +26,8 @@ from ...protocol.messages.containers import (
     ResultPiece,
     SaveResults,
 )
-from ...protocol.messages.values import DirectoryEntry, FrameworkInfo
-from ...protocol.validation.output_limit import HEAD_BYTES, head_of
+from mesos_actor.protocol.messages.values import DirectoryEntry, FrameworkInfo
+from mesos_actor.protocol.validation.output_limit import HEAD_BYTES, head_of
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[ReadFile | ListFiles | SaveResults, Any, T]

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US, Context, handles
-from ...actors.composition import on_event, timer
-from ...protocol.flow import PIECE_BYTES
-from ...protocol.ids import Address, AgentId, Role, local
-from ...protocol.messages.bounds import MAX_CARRIED_BYTES
-from ...protocol.messages.containers import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.protocol.flow import PIECE_BYTES
+from mesos_actor.protocol.ids import Address, AgentId, Role, local
+from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES
+from mesos_actor.protocol.messages.containers import (
     ArchiveAnswer,
     AskArchive,
     CollectWorkdirs,
@@ -28,15 +28,15 @@ from ...protocol.messages.containers import (
     SendWorkdir,
     WorkdirPiece,
 )
-from ...protocol.messages.jobs import is_batch
-from ...protocol.messages.scheduler import OperationResult
-from ...protocol.senders import Sender
-from ...protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WORKDIRS_LABEL, WorkdirName
+from mesos_actor.protocol.messages.jobs import is_batch
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WORKDIRS_LABEL, WorkdirName
 
 if TYPE_CHECKING:
-    from ...actors.agent import Agent
-    from ...actors.leader_state.entries import AgentEntry, FrameworkEntry
-    from ...actors.leader_term import LeaderTerm
+    from mesos_actor.actors.agent import Agent
+    from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
+    from mesos_actor.actors.leader_term import LeaderTerm
 
 RESULTS = local("results")
 DOWNLOADS = local("workdirs")

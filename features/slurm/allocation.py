@@ -8,10 +8,10 @@ from collections.abc import Iterable, Mapping
 from itertools import groupby
 from typing import NamedTuple
 
-from ...protocol import environment
-from ...protocol.ids import FrameworkId, id_number
-from . import hostlist
-from .request import NO_INDEX, Request
+from mesos_actor.features.slurm import hostlist
+from mesos_actor.features.slurm.request import NO_INDEX, Request
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.ids import FrameworkId, id_number
 
 # The variables of a job's task. They do not begin with SLURM, because Snakemake deletes those.
 REQUEST = "MESOS_ACTOR_SLURM_REQUEST"

@@ -12,8 +12,8 @@ import zlib
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from .options import BadOption
-from .request import MAX_ARRAY_TASKS, NEVER, WAITS, Request
+from mesos_actor.features.slurm.options import BadOption
+from mesos_actor.features.slurm.request import MAX_ARRAY_TASKS, NEVER, WAITS, Request
 
 MET = 0
 UNMET = 1

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from .allocation import REQUEST, Allocation
-from .known_options.variables import describes_job
+from mesos_actor.features.slurm.allocation import REQUEST, Allocation
+from mesos_actor.features.slurm.known_options.variables import describes_job
 
 _NOT_FOR_STEPS = {"SLURM_DEPENDENCY", "SLURM_SIGNAL", "SLURM_JOB_NAME", "SLURM_NNODES", "SLURM_NPROCS", "SLURM_NTASKS"}
 """No options of a step. It takes only its nodes' share of SLURM_NTASKS, which `step_shape` works out."""

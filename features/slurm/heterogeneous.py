@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from ...protocol.messages.bounds import MAX_GANG_TASKS
-from .options import BadOption, Options, merged
-from .planning import JobPlan
-from .request import Component
+from mesos_actor.features.slurm.options import BadOption, Options, merged
+from mesos_actor.features.slurm.planning import JobPlan
+from mesos_actor.features.slurm.request import Component
+from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
 
 _SEPARATOR = re.compile(r"#SBATCH\s*(hetjob|packjob)\s*(#.*)?", re.IGNORECASE)
 _is_reset = re.compile(

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from itertools import groupby, product
 
-from ...protocol.errors import InvalidInput
+from mesos_actor.protocol.errors import InvalidInput
 
 MAX_HOSTS = 65_536
 

@@ -8,10 +8,10 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ...protocol.messages.quotas import DEFAULT_PARTITION
+from mesos_actor.protocol.messages.quotas import DEFAULT_PARTITION
 
 if TYPE_CHECKING:
-    from ...protocol.rows.hosts import HostRow, PoolRow
+    from mesos_actor.protocol.rows.hosts import HostRow, PoolRow
 
 
 MAIN = DEFAULT_PARTITION

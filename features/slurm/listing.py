@@ -15,18 +15,18 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ...protocol.durations import duration_ms
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import FrameworkId, id_number
-from ...protocol.ownership import TRUSTED
-from ..jobs.batch.attempts import InstanceRecord
-from ..jobs.batch.records import CHANGES, END, Records
-from ..jobs.hosting.log import JobLog, chunks_of
-from ..jobs.specs.fields import parse_indexes
-from ..jobs.summary import instance_of
-from .dependencies import REASONS, combine_verdicts, read_verdicts
-from .hostlist import split_items
-from .request import MAX_ARRAY_TASKS, NO_INDEX, Request, array_text, runs_of
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord
+from mesos_actor.features.jobs.batch.records import CHANGES, END, Records
+from mesos_actor.features.jobs.hosting.log import JobLog, chunks_of
+from mesos_actor.features.jobs.specs.fields import parse_indexes
+from mesos_actor.features.jobs.summary import instance_of
+from mesos_actor.features.slurm.dependencies import REASONS, combine_verdicts, read_verdicts
+from mesos_actor.features.slurm.hostlist import split_items
+from mesos_actor.features.slurm.request import MAX_ARRAY_TASKS, NO_INDEX, Request, array_text, runs_of
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId, id_number
+from mesos_actor.protocol.ownership import TRUSTED
 
 QUERY = "slurm/jobs"
 ENDED_QUERY = "slurm/ended"

@@ -5,9 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from .listing import CANCELLED, COMPLETED, COMPLETING, PENDING, RUNNING, ListingEntry, SlurmJobRow
-from .options import BadOption
-from .request import NEVER
+from mesos_actor.features.slurm.listing import (
+    CANCELLED,
+    COMPLETED,
+    COMPLETING,
+    PENDING,
+    RUNNING,
+    ListingEntry,
+    SlurmJobRow,
+)
+from mesos_actor.features.slurm.options import BadOption
+from mesos_actor.features.slurm.request import NEVER
 
 LABEL = "slurm/mail"
 """Marks the framework of a job that wants mail, so that the leader need not read requests."""

@@ -10,18 +10,18 @@ from collections.abc import Mapping
 
 import msgspec
 
-from ...actors.actor import SECOND_US, Context, handles
-from ...actors.composition import on_event, timer
-from ...actors.inspection.queries import Candidate, View, number_position
-from ...actors.leader_state.entries import FrameworkEntry
-from ...actors.leader_term import LeaderTerm
-from ...protocol.ids import Address, FrameworkId, local
-from ...protocol.messages.bounds import MAX_DATA_BYTES, MAX_FEW
-from ...protocol.messages.jobs import MailSent, SendMail
-from ...protocol.messages.registry import ClusterRecords, Command, FrameworkRecord
-from ...protocol.senders import Sender
-from . import mail, request
-from .query import job_row, tasks_of
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.inspection.queries import Candidate, View, number_position
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.slurm import mail, request
+from mesos_actor.features.slurm.query import job_row, tasks_of
+from mesos_actor.protocol.ids import Address, FrameworkId, local
+from mesos_actor.protocol.messages.bounds import MAX_DATA_BYTES, MAX_FEW
+from mesos_actor.protocol.messages.jobs import MailSent, SendMail
+from mesos_actor.protocol.messages.registry import ClusterRecords, Command, FrameworkRecord
+from mesos_actor.protocol.senders import Sender
 
 PORT = local("mail")
 COLLECT_US = SECOND_US

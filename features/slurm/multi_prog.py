@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Container, Sequence
 
-from ...protocol.errors import InvalidInput
+from mesos_actor.protocol.errors import InvalidInput
 
 _WORD = re.compile(r"(?:\\.|'[^']*'|\S)+")
 _SPECIAL = re.compile(r"\\.|'[^']*'|%[to]")

@@ -10,10 +10,10 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from ...protocol.errors import InvalidInput
-from ...protocol.priorities import nice_error
-from .known_options.jobs import SBATCH
-from .known_options.rows import Option, Table
+from mesos_actor.features.slurm.known_options.jobs import SBATCH
+from mesos_actor.features.slurm.known_options.rows import Option, Table
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.priorities import nice_error
 
 Options = dict[str, str]
 """By long name. An option without a value has an empty text."""

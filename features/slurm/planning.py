@@ -7,16 +7,13 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from ...actors.constraints import parse_constraint
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import plain_name
-from ...protocol.messages.bounds import MAX_GANG_TASKS
-from ..jobs.specs.fields import parse_indexes
-from . import hostlist
-from .allocation import ARRAY_INDEX, REQUEST
-from .hosts import MAIN, Host, count_hosts, partitions_of
-from .mail import parse_mail_types
-from .options import (
+from mesos_actor.actors.constraints import parse_constraint
+from mesos_actor.features.jobs.specs.fields import parse_indexes
+from mesos_actor.features.slurm import hostlist
+from mesos_actor.features.slurm.allocation import ARRAY_INDEX, REQUEST
+from mesos_actor.features.slurm.hosts import MAIN, Host, count_hosts, partitions_of
+from mesos_actor.features.slurm.mail import parse_mail_types
+from mesos_actor.features.slurm.options import (
     INVALID_GRES,
     BadOption,
     Options,
@@ -33,8 +30,18 @@ from .options import (
     read_nice,
     read_node_range,
 )
-from .request import MAX_ARRAY_TASKS, NODE_COMMAND, PLAIN_COMMAND, Request, array_text, runs_of
-from .steps import spread
+from mesos_actor.features.slurm.request import (
+    MAX_ARRAY_TASKS,
+    NODE_COMMAND,
+    PLAIN_COMMAND,
+    Request,
+    array_text,
+    runs_of,
+)
+from mesos_actor.features.slurm.steps import spread
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import plain_name
+from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
 
 KILL_WAIT_S = 30
 WARNING_SIGNAL = "WINCH"

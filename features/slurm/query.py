@@ -16,20 +16,20 @@ from functools import partial
 from itertools import chain, islice, takewhile
 from typing import TYPE_CHECKING
 
-from ...actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, View, is_stopping, number_position
-from ...actors.inspection.queue import queue_row_of
-from ...actors.leader_state.cluster_state import ClusterState
-from ...actors.leader_state.entries import FrameworkEntry, TaskEntry
-from ...actors.leader_term import LeaderTerm
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import FrameworkId, id_number
-from ...protocol.messages.registry import FrameworkRecord
-from ..history.ended_jobs import EndedJobs, JobRows
-from .listing import ENDED_QUERY, QUERY, TaskAttempt
-from .request import LABEL
+from mesos_actor.actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, View, is_stopping, number_position
+from mesos_actor.actors.inspection.queue import queue_row_of
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.history.ended_jobs import EndedJobs, JobRows
+from mesos_actor.features.slurm.listing import ENDED_QUERY, QUERY, TaskAttempt
+from mesos_actor.features.slurm.request import LABEL
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId, id_number
+from mesos_actor.protocol.messages.registry import FrameworkRecord
 
 if TYPE_CHECKING:
-    from ...protocol.rows import JsonObject
+    from mesos_actor.protocol.rows import JsonObject
 
 
 MAX_TASKS = 10_000

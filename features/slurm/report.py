@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ..jobs.batch.output_names import DISCARD
-from ..jobs.report.origin import NewLimits, Origin, Selection
-from ..jobs.specs.jobs import BatchSpec
-from ..jobs.summary import instance_of
-from .allocation import Allocation, Node
-from .listing import checked_request
-from .options import BadOption, Options, merged
-from .request import LABEL, NO_INDEX, Request, array_text, runs_of
+from mesos_actor.features.jobs.batch.output_names import DISCARD
+from mesos_actor.features.jobs.report.origin import NewLimits, Origin, Selection
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.features.jobs.summary import instance_of
+from mesos_actor.features.slurm.allocation import Allocation, Node
+from mesos_actor.features.slurm.listing import checked_request
+from mesos_actor.features.slurm.options import BadOption, Options, merged
+from mesos_actor.features.slurm.request import LABEL, NO_INDEX, Request, array_text, runs_of
 
 if TYPE_CHECKING:
-    from ...protocol.rows.jobs import JobRow
-    from ...protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 OPTIONS_LABEL = "slurm/options"
 """The options of the command line of `sbatch` that a rerun repeats, as JSON."""

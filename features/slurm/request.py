@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from ...protocol.environment import PYTHON
+from mesos_actor.protocol.environment import PYTHON
 
 NODE_COMMAND = ("/bin/sh", "-c", f'exec "${PYTHON}" -E -P -m mesos_actor.slurm_node')
 PLAIN_COMMAND = (*NODE_COMMAND, "plain")

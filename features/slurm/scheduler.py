@@ -14,29 +14,38 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ...protocol import instructions
-from ...protocol.environment import MPI
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import FrameworkId, TaskId, id_number
-from ...protocol.messages.clients import QueryResult
-from ...protocol.messages.values import Demand, Launch, Offer, Status, Task
-from ...protocol.messages.values.commands import OOM_KILLS_PROCESS_AND_FAILS
-from ...protocol.ownership import SHUTDOWN
-from ...protocol.task_state import CANCELLED, Reason, TaskState
-from ...protocol.validation.task_queue import MAX_QUEUED_INDEXES
-from ..jobs.batch.attempts import AttemptEnd, InstanceRecord, counts_as_loss
-from ..jobs.batch.group import BatchGroup
-from ..jobs.batch.records import Instance
-from ..jobs.batch.scheduler import Batch
-from ..jobs.batch.state import BatchState
-from ..jobs.specs.fields import parse_indexes
-from ..jobs.specs.jobs import BatchSpec, batch_spec
-from .allocation import NODES, REQUEST, TIME_LIMIT
-from .dependencies import IMPOSSIBLE, MET, REASONS, UNMET, combine_verdicts, encode_verdicts, read_verdicts, record_key
-from .hosts import natural
-from .listing import QUERY, SlurmJobRow, checked_request, jobs_of
-from .request import NEVER, WAITS, Request
-from .verdicts import judge
+from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord, counts_as_loss
+from mesos_actor.features.jobs.batch.group import BatchGroup
+from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.features.jobs.specs.fields import parse_indexes
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
+from mesos_actor.features.slurm.allocation import NODES, REQUEST, TIME_LIMIT
+from mesos_actor.features.slurm.dependencies import (
+    IMPOSSIBLE,
+    MET,
+    REASONS,
+    UNMET,
+    combine_verdicts,
+    encode_verdicts,
+    read_verdicts,
+    record_key,
+)
+from mesos_actor.features.slurm.hosts import natural
+from mesos_actor.features.slurm.listing import QUERY, SlurmJobRow, checked_request, jobs_of
+from mesos_actor.features.slurm.request import NEVER, WAITS, Request
+from mesos_actor.features.slurm.verdicts import judge
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.environment import MPI
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId, TaskId, id_number
+from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.values import Demand, Launch, Offer, Status, Task
+from mesos_actor.protocol.messages.values.commands import OOM_KILLS_PROCESS_AND_FAILS
+from mesos_actor.protocol.ownership import SHUTDOWN
+from mesos_actor.protocol.task_state import CANCELLED, Reason, TaskState
+from mesos_actor.protocol.validation.task_queue import MAX_QUEUED_INDEXES
 
 POLL = "awaited-tasks/"
 """The timer that polls the jobs of task dependencies. With a job's number, the id of that query."""

@@ -11,16 +11,16 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ...actors.inspection.queries import Candidate, View, number_position
-from ...actors.leader_term import LeaderTerm
-from ...actors.master_parts.offers import constraints_error
-from ...actors.scheduling import VALID_US_PER_WORK, Forecaster, Preferences
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import FrameworkId
-from ...protocol.messages.values import Demand, FrameworkInfo
-from ...protocol.priorities import nice_error
-from ...protocol.validation.rules import demands_error, framework_error
-from .listing import TRIAL_QUERY, Place
+from mesos_actor.actors.inspection.queries import Candidate, View, number_position
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.offers import constraints_error
+from mesos_actor.actors.scheduling import VALID_US_PER_WORK, Forecaster, Preferences
+from mesos_actor.features.slurm.listing import TRIAL_QUERY, Place
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo
+from mesos_actor.protocol.priorities import nice_error
+from mesos_actor.protocol.validation.rules import demands_error, framework_error
 
 _NEWEST_JOB = FrameworkId(f"trial-{10**15}")
 _KEPT_US = 5_000_000

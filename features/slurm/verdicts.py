@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from .dependencies import IMPOSSIBLE, MET, UNMET
-from .listing import COMPLETED, LIVE, PENDING, JobId, ListingEntry, SlurmJobRow
-from .request import Request, TaskDependency
+from mesos_actor.features.slurm.dependencies import IMPOSSIBLE, MET, UNMET
+from mesos_actor.features.slurm.listing import COMPLETED, LIVE, PENDING, JobId, ListingEntry, SlurmJobRow
+from mesos_actor.features.slurm.request import Request, TaskDependency
 
 
 def judge(dependency: TaskDependency, waiting: Request, awaited: SlurmJobRow | None) -> bytes:

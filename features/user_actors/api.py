@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol
 
 import msgspec
 
-from ...protocol.errors import InvalidInput, LocalError, MesosActorError
-from ..jobs.specs.options import TaskOptions
-from .frames import MAX_NAME_CHARS, Name, Outcome, RestartType, Strategy
+from mesos_actor.features.jobs.specs.options import TaskOptions
+from mesos_actor.features.user_actors.frames import MAX_NAME_CHARS, Name, Outcome, RestartType, Strategy
+from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError
 
 
 class ActorError(MesosActorError):

@@ -13,8 +13,8 @@ from typing import Protocol
 
 import msgspec
 
-from ..calls.values import MAX_VALUE_BYTES, Outbox, Parcel
-from .frames import (
+from mesos_actor.features.calls.values import MAX_VALUE_BYTES, Outbox, Parcel
+from mesos_actor.features.user_actors.frames import (
     BATCH_BYTES,
     MAX_NAMES,
     MAX_WINDOW_BYTES,

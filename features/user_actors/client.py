@@ -10,22 +10,31 @@ from typing import Any, Protocol
 
 import msgspec
 
-from ...actors.actor import SECOND_US, Context, handles
-from ...actors.callbacks import CallbackActor, CallbackHost, Callbacks
-from ...actors.leader_search import LeaderSearch
-from ...protocol import releases
-from ...protocol.backoff import Repeats
-from ...protocol.errors import InvalidInput, MesosActorError, Unavailable
-from ...protocol.ids import Address, FrameworkId, Node, OperationId, node_of
-from ...protocol.messages.clients import Instruct
-from ...protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
-from ...protocol.senders import Sender
-from ..calls.values import Manifest, Parcel
-from ..jobs.hosting.submission import Submission
-from .caller import IDLE_S, TICK_S, Call, Caller, Dialer
-from .directory import HEARTBEAT_S
-from .frames import REPLIES, Locate, Location, Order, OrderResult, Outcome, Printed, Spawn
-from .supervisor import ActorSupervisor, NamespaceSpec
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.callbacks import CallbackActor, CallbackHost, Callbacks
+from mesos_actor.actors.leader_search import LeaderSearch
+from mesos_actor.features.calls.values import Manifest, Parcel
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.user_actors.caller import IDLE_S, TICK_S, Call, Caller, Dialer
+from mesos_actor.features.user_actors.directory import HEARTBEAT_S
+from mesos_actor.features.user_actors.frames import (
+    REPLIES,
+    Locate,
+    Location,
+    Order,
+    OrderResult,
+    Outcome,
+    Printed,
+    Spawn,
+)
+from mesos_actor.features.user_actors.supervisor import ActorSupervisor, NamespaceSpec
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.backoff import Repeats
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, Unavailable
+from mesos_actor.protocol.ids import Address, FrameworkId, Node, OperationId, node_of
+from mesos_actor.protocol.messages.clients import Instruct
+from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
+from mesos_actor.protocol.senders import Sender
 
 ANSWER_US = SECOND_US
 """After this time without an answer, the next master is asked."""

@@ -11,25 +11,40 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Protocol, Self, Typ
 
 import msgspec
 
-from ...actors.callback_names import check_callbacks
-from ...actors.framework_parts.absence import leaving_text
-from ...protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
-from ...protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
-from ..calls.environment import Environment, surroundings_of
-from ..calls.values import Handle, Outbox, Parcel
-from ..jobs.specs.entrances import ACTORS
-from ..jobs.specs.options import STAND_IN, TaskOptions, as_parsed, batch_of, check_options, errors_by_option
-from . import frames
-from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name, error_of
-from .api import SpawnOptions as SpawnOptions
-from .caller import Call
-from .client import Client, OnAnswer
-from .codec import Codec, MakeArray, encode_arguments, encoded, name_of
-from .directory import HEARTBEAT_S
-from .frames import MAX_NAMES, MAX_RECORD_BYTES, PROGRAM, ActorInfo, Location, Outcome, Spec
+from mesos_actor.actors.callback_names import check_callbacks
+from mesos_actor.actors.framework_parts.absence import leaving_text
+from mesos_actor.features.calls.environment import Environment, surroundings_of
+from mesos_actor.features.calls.values import Handle, Outbox, Parcel
+from mesos_actor.features.jobs.specs.entrances import ACTORS
+from mesos_actor.features.jobs.specs.options import (
+    STAND_IN,
+    TaskOptions,
+    as_parsed,
+    batch_of,
+    check_options,
+    errors_by_option,
+)
+from mesos_actor.features.user_actors import frames
+from mesos_actor.features.user_actors.api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name, error_of
+from mesos_actor.features.user_actors.api import SpawnOptions as SpawnOptions
+from mesos_actor.features.user_actors.caller import Call
+from mesos_actor.features.user_actors.client import Client, OnAnswer
+from mesos_actor.features.user_actors.codec import Codec, MakeArray, encode_arguments, encoded, name_of
+from mesos_actor.features.user_actors.directory import HEARTBEAT_S
+from mesos_actor.features.user_actors.frames import (
+    MAX_NAMES,
+    MAX_RECORD_BYTES,
+    PROGRAM,
+    ActorInfo,
+    Location,
+    Outcome,
+    Spec,
+)
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
+from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
 
 if TYPE_CHECKING:
-    from ..jobs.specs.jobs import TaskSpec
+    from mesos_actor.features.jobs.specs.jobs import TaskSpec
 
 A = TypeVar("A", bound=Actor)
 
@@ -425,7 +440,9 @@ def task_keys(kind: type[Actor], options: SpawnOptions) -> dict[str, Any]:
 
 def plain_task(keys: dict[str, Any]) -> TaskSpec:
     """Check the keys of an actor that needs no admission, because it has no files and no image of its own."""
-    from ..jobs.specs.jobs import batch_spec  # most workers spawn nothing, and start sooner without the specs
+    from mesos_actor.features.jobs.specs.jobs import (
+        batch_spec,  # most workers spawn nothing, and start sooner without the specs
+    )
 
     for key in filter(keys.__contains__, OF_THE_PROCESS):
         raise InvalidInput(f"{key}: a child has that of its parent; give it to the parent's spawn")

@@ -17,9 +17,8 @@ import msgspec
 import msgspec.inspect
 from msgspec.msgpack import Decoder, Encoder, Ext
 
-from ...protocol.errors import InvalidInput
-from ..calls.inbox import Store
-from ..calls.values import (
+from mesos_actor.features.calls.inbox import Store
+from mesos_actor.features.calls.values import (
     INLINE_BYTES,
     MAX_VALUE_BYTES,
     MIN_BUFFER_BYTES,
@@ -30,10 +29,11 @@ from ..calls.values import (
     Packer,
     Parcel,
 )
-from .api import Actor, Group, Handler, Ref, Sender, checked_name, error_of
-from .frames import MANIFEST, MAX_RECORD_BYTES, Outcome, encode
-from .state import StoredValue
-from .value_types import NATIVE, TEXT_TYPES, Layout, flatten, restore
+from mesos_actor.features.user_actors.api import Actor, Group, Handler, Ref, Sender, checked_name, error_of
+from mesos_actor.features.user_actors.frames import MANIFEST, MAX_RECORD_BYTES, Outcome, encode
+from mesos_actor.features.user_actors.state import StoredValue
+from mesos_actor.features.user_actors.value_types import NATIVE, TEXT_TYPES, Layout, flatten, restore
+from mesos_actor.protocol.errors import InvalidInput
 
 MAX_CACHED = 1_024
 """Limit on each cache of signatures and decoders."""

@@ -13,22 +13,21 @@ from typing import Literal
 import msgspec
 
 from mesos_actor._version import __version__
-
-from ...actors.constraints import parse_constraint
-from ...protocol.durations import rounded_up
-from ...protocol.errors import InvalidInput, Unavailable
-from ...protocol.messages.values import Command
-from ...protocol.messages.values.commands import WORKDIR_SCHEME
-from ...protocol.resources.bundle import Resources
-from ...protocol.task_state import TaskState
-from ...protocol.validation.rules import command_error
-from ...protocol.validation.secrets import secrets_error
-from ...protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB
-from ..calls.environment import Environment, image_hint, with_modules
-from ..calls.lane import digest_of
-from . import frames
-from .frames import TENURE_S, ActorInfo, LaneAddress, Location, Spec, encode
-from .state import record_bytes
+from mesos_actor.actors.constraints import parse_constraint
+from mesos_actor.features.calls.environment import Environment, image_hint, with_modules
+from mesos_actor.features.calls.lane import digest_of
+from mesos_actor.features.user_actors import frames
+from mesos_actor.features.user_actors.frames import TENURE_S, ActorInfo, LaneAddress, Location, Spec, encode
+from mesos_actor.features.user_actors.state import record_bytes
+from mesos_actor.protocol.durations import rounded_up
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.messages.values.commands import WORKDIR_SCHEME
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.validation.rules import command_error
+from mesos_actor.protocol.validation.secrets import secrets_error
+from mesos_actor.protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB
 
 MAX_NAMESPACE_BYTES = 8 << 20
 """Limit on the classes, specs and state of a namespace. Its log in the registry can take three times as much."""

@@ -8,11 +8,11 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from ...protocol.durations import FAILOVER_TIMEOUT_S
-from ...protocol.messages.values import Command
-from ...protocol.resources.bundle import Resources
-from ..calls.lane import Position
-from ..calls.values import Answer, Question
+from mesos_actor.features.calls.lane import Position
+from mesos_actor.features.calls.values import Answer, Question
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.resources.bundle import Resources
 
 BATCH_BYTES = 1 << 20
 """A frame takes no further call or result above this size. Longer results travel in pieces of it."""

@@ -13,8 +13,8 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from .frames import MAX_KEY_CHARS, Outcome, encode
+from mesos_actor.features.user_actors.frames import MAX_KEY_CHARS, Outcome, encode
+from mesos_actor.protocol.errors import InvalidInput
 
 MAX_STATE_BYTES = 4 << 20
 """Limit on the keys and values that one actor persists."""

@@ -10,24 +10,23 @@ from functools import partial
 import msgspec
 
 from mesos_actor._version import __version__
-
-from ...actors.built_in_framework import BuiltInFramework
-from ...actors.constraints import first_unmet, parse_constraint, with_constraints
-from ...protocol.errors import InvalidInput, Unavailable
-from ...protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
-from ...protocol.message_sizes import MAX_TASKS_BYTES
-from ...protocol.messages.clients import Needs, QueryResult
-from ...protocol.messages.jobs import Fault, Pending, Progress
-from ...protocol.messages.scheduler import Instruction
-from ...protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
-from ...protocol.resources.bundle import Resources
-from ...protocol.task_state import Source, TaskState, is_terminal, must_be_killed
-from ...protocol.validation.workdirs import WorkdirName, workdir_labels
-from ..calls.environment import BUILDING, Environment, with_modules
-from ..jobs.service.copies import is_over
-from . import frames
-from .directory import Directory, Entry
-from .frames import Assignment, Name, encode
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.actors.constraints import first_unmet, parse_constraint, with_constraints
+from mesos_actor.features.calls.environment import BUILDING, Environment, with_modules
+from mesos_actor.features.jobs.service.copies import is_over
+from mesos_actor.features.user_actors import frames
+from mesos_actor.features.user_actors.directory import Directory, Entry
+from mesos_actor.features.user_actors.frames import Assignment, Name, encode
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
+from mesos_actor.protocol.messages.clients import Needs, QueryResult
+from mesos_actor.protocol.messages.jobs import Fault, Pending, Progress
+from mesos_actor.protocol.messages.scheduler import Instruction
+from mesos_actor.protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import Source, TaskState, is_terminal, must_be_killed
+from mesos_actor.protocol.validation.workdirs import WorkdirName, workdir_labels
 
 WORKER_MODULE = "mesos_actor.actor_worker"
 WORKER = Environment().command(WORKER_MODULE).argv

@@ -15,16 +15,32 @@ from typing import Any, Protocol
 
 import msgspec
 
-from ...actors.callbacks import MAX_DELAY_S
-from ...protocol.errors import InvalidInput, LocalError
-from ...protocol.flow import Flow
-from ..calls.inbox import Inbox, Source
-from ..calls.values import Manifest, Outbox, Question, size_of
-from .api import Actor, DeadLetter, Handler, Ref, Rejected, SpawnOptions, checked_name, error_of
-from .caller import Call
-from .cluster import checked_spec, new_name, plain_task, task_keys
-from .codec import Codec, constructor_of, encode_arguments, encode_stored, encoded, handlers_of, manifest_of, name_of
-from .frames import (
+from mesos_actor.actors.callbacks import MAX_DELAY_S
+from mesos_actor.features.calls.inbox import Inbox, Source
+from mesos_actor.features.calls.values import Manifest, Outbox, Question, size_of
+from mesos_actor.features.user_actors.api import (
+    Actor,
+    DeadLetter,
+    Handler,
+    Ref,
+    Rejected,
+    SpawnOptions,
+    checked_name,
+    error_of,
+)
+from mesos_actor.features.user_actors.caller import Call
+from mesos_actor.features.user_actors.cluster import checked_spec, new_name, plain_task, task_keys
+from mesos_actor.features.user_actors.codec import (
+    Codec,
+    constructor_of,
+    encode_arguments,
+    encode_stored,
+    encoded,
+    handlers_of,
+    manifest_of,
+    name_of,
+)
+from mesos_actor.features.user_actors.frames import (
     BATCH_BYTES,
     MANIFEST,
     MAX_TEXT_CHARS,
@@ -40,7 +56,9 @@ from .frames import (
     WireResult,
     encode,
 )
-from .state import DurableState
+from mesos_actor.features.user_actors.state import DurableState
+from mesos_actor.protocol.errors import InvalidInput, LocalError
+from mesos_actor.protocol.flow import Flow
 
 MAX_SESSIONS = 4_096
 """Above this number, the session of the caller that was silent longest is forgotten."""

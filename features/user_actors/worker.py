@@ -18,17 +18,25 @@ from typing import Any, Protocol
 
 import msgspec
 
-from ...actors.executor import Executor
-from ...protocol.ids import TaskId
-from ...protocol.messages.values import Task
-from ...protocol.task_state import TaskState
-from ..calls.inbox import Inbox, Store
-from . import frames
-from .api import Actor
-from .caller import TICK_S, Call, Caller, Dialer
-from .frames import REPLIES, REQUESTS, TENURE_S, Assignment, LaneAddress, WireCall, encode
-from .state import DurableState
-from .turns import Mailbox, Turns
+from mesos_actor.actors.executor import Executor
+from mesos_actor.features.calls.inbox import Inbox, Store
+from mesos_actor.features.user_actors import frames
+from mesos_actor.features.user_actors.api import Actor
+from mesos_actor.features.user_actors.caller import TICK_S, Call, Caller, Dialer
+from mesos_actor.features.user_actors.frames import (
+    REPLIES,
+    REQUESTS,
+    TENURE_S,
+    Assignment,
+    LaneAddress,
+    WireCall,
+    encode,
+)
+from mesos_actor.features.user_actors.state import DurableState
+from mesos_actor.features.user_actors.turns import Mailbox, Turns
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.values import Task
+from mesos_actor.protocol.task_state import TaskState
 
 RENEW_S = TENURE_S / 5
 FIRST_REPEAT_S = 0.25

@@ -19,10 +19,10 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
-from ..inside import closed_after
-from ..launcher.cgroup_members import write_file
-from .files import CgroupNode, CgroupTotals, CgroupUsage, totals_of, usage_of
-from .limits import DEFAULTS, NOT_EVERYWHERE, Write
+from mesos_actor.isolation.cgroups.files import CgroupNode, CgroupTotals, CgroupUsage, totals_of, usage_of
+from mesos_actor.isolation.cgroups.limits import DEFAULTS, NOT_EVERYWHERE, Write
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.launcher.cgroup_members import write_file
 
 WAIT_S = 10.0
 """Timeout of a kill. A process in uninterruptible sleep exits only when it wakes up."""

@@ -30,15 +30,15 @@ from typing import Final
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import LaunchContainer
-from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
-from ..pipeline.records import Assigned, ContainerRecords, Inventory
-from .cgroup import CgroupError
-from .files import CgroupNode, text_of
-from .limits import MAX_CPU, Write, list_of
-from .tree import CgroupTree
+from mesos_actor.isolation.cgroups.cgroup import CgroupError
+from mesos_actor.isolation.cgroups.files import CgroupNode, text_of
+from mesos_actor.isolation.cgroups.limits import MAX_CPU, Write, list_of
+from mesos_actor.isolation.cgroups.tree import CgroupTree
+from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
+from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords, Inventory
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import LaunchContainer
 
 MAX_NODES: Final = 1_024
 _NODE: Final = re.compile(r"node([0-9]{1,5})")

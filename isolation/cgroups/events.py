@@ -27,9 +27,9 @@ from collections.abc import Callable
 
 import msgspec
 
-from ..launcher.cgroup_members import key_of, keys_in
-from .cgroup import Cgroup, CgroupError
-from .files import counter, read_file
+from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
+from mesos_actor.isolation.cgroups.files import counter, read_file
+from mesos_actor.isolation.launcher.cgroup_members import key_of, keys_in
 
 RECORD_BYTES = 8_192
 """The most that one read of /dev/kmsg gives."""

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from ..mount_table import unescape
+from mesos_actor.isolation.mount_table import unescape
 
 SELF = "mesos-actor-self"
 """The cgroup for the agent's own processes, a sibling of the tree: a cgroup with processes cannot enable controllers

@@ -22,19 +22,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.values import UNLIMITED, HugePages, Statistics
-from ...protocol.messages.values.commands import OOM_KILLS_TASK
-from ...protocol.validation.team_limits import default_pids
-from ..disk.block_device import Disk, NoDisk, disk_for, disk_of
-from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
-from ..pipeline.peaks import Sample
-from .cgroup import Cgroup, CgroupError
-from .events import CgroupEvents, KernelLog, OomKilled
-from .files import CgroupTotals, activity_of
-from .limits import (
+from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
+from mesos_actor.isolation.cgroups.events import CgroupEvents, KernelLog, OomKilled
+from mesos_actor.isolation.cgroups.files import CgroupTotals, activity_of
+from mesos_actor.isolation.cgroups.limits import (
     MEM_MIN_BYTES,
     MILLICPUS_PER_WEIGHT,
     WEIGHT_MAX,
@@ -44,9 +35,18 @@ from .limits import (
     weight_of,
     writes_of,
 )
-from .out_of_memory import OOM_GROUP, explain_kills
-from .samples import read_last_peak, take_sample
-from .tree import CgroupTree, team_key
+from mesos_actor.isolation.cgroups.out_of_memory import OOM_GROUP, explain_kills
+from mesos_actor.isolation.cgroups.samples import read_last_peak, take_sample
+from mesos_actor.isolation.cgroups.tree import CgroupTree, team_key
+from mesos_actor.isolation.disk.block_device import Disk, NoDisk, disk_for, disk_of
+from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
+from mesos_actor.isolation.pipeline.peaks import Sample
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import UNLIMITED, HugePages, Statistics
+from mesos_actor.protocol.messages.values.commands import OOM_KILLS_TASK
+from mesos_actor.protocol.validation.team_limits import default_pids
 
 
 class TeamWeightsIsolator(BaseIsolator):

@@ -24,10 +24,17 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.values import UNLIMITED, HugePages
-from ...protocol.resources.ranges import canonical
-from ...protocol.validation.limits import MAX_BYTES, MAX_CPUS_MILLI, MAX_IOPS, MAX_PAGE_SIZES, MAX_PIDS, PERIOD_US
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.values import UNLIMITED, HugePages
+from mesos_actor.protocol.resources.ranges import canonical
+from mesos_actor.protocol.validation.limits import (
+    MAX_BYTES,
+    MAX_CPUS_MILLI,
+    MAX_IOPS,
+    MAX_PAGE_SIZES,
+    MAX_PIDS,
+    PERIOD_US,
+)
 
 QUOTA_MIN_US: Final = 1_000
 """The kernel takes no quota below a millisecond; a smaller limit is raised to it (Mesos: MIN_CPU_CFS_QUOTA)."""

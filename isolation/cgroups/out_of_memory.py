@@ -13,14 +13,14 @@ import contextlib
 import os
 from collections.abc import Sequence
 
-from ...protocol.messages.values import Command
-from ...protocol.messages.values.commands import OOM_KILLS_TASK, OOM_NOTE
-from ...protocol.resources.bundle import MIB
-from ..launcher.cgroup_members import write_file
-from ..pipeline.isolator import Ending, Limitation
-from .events import KernelLog, Victim
-from .files import CgroupTotals, counter, read_file, totals_of
-from .session_scores import SESSION_SCORES, discount_present_memory
+from mesos_actor.isolation.cgroups.events import KernelLog, Victim
+from mesos_actor.isolation.cgroups.files import CgroupTotals, counter, read_file, totals_of
+from mesos_actor.isolation.cgroups.session_scores import SESSION_SCORES, discount_present_memory
+from mesos_actor.isolation.launcher.cgroup_members import write_file
+from mesos_actor.isolation.pipeline.isolator import Ending, Limitation
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.messages.values.commands import OOM_KILLS_TASK, OOM_NOTE
+from mesos_actor.protocol.resources.bundle import MIB
 
 OOM_GROUP = "memory.oom.group"
 _ENTERED = "user.mesos-actor.entered"

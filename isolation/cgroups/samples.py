@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import Usage
-from ..memory_use import CgroupMemory, read_cgroup_memory, read_file_io_bytes, read_process_memory
-from ..pipeline.peaks import CgroupPeak, Reading, Sample
-from .cgroup import Cgroup
-from .files import CgroupTotals, read_file, usage_of
+from mesos_actor.isolation.cgroups.cgroup import Cgroup
+from mesos_actor.isolation.cgroups.files import CgroupTotals, read_file, usage_of
+from mesos_actor.isolation.memory_use import CgroupMemory, read_cgroup_memory, read_file_io_bytes, read_process_memory
+from mesos_actor.isolation.pipeline.peaks import CgroupPeak, Reading, Sample
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import Usage
 
 NEGLIGIBLE_BYTES = 2 << 20
 """So little is not worth further reads to find out whether it was cache."""

@@ -11,9 +11,9 @@ import contextlib
 import os
 from pathlib import Path
 
-from ..inside import closed_after
-from ..memory_use import read_process_memory
-from .files import read_file
+from mesos_actor.isolation.cgroups.files import read_file
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.memory_use import read_process_memory
 
 SESSION_SCORES = range(997, 0, -10)
 """By the per cent of the limit that is taken off. In the kernel's log, only the score marks a session's process. So

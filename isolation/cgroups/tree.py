@@ -20,12 +20,12 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from urllib.parse import quote
 
-from ...protocol.errors import InvalidInput
-from ..pipeline.paths import directory_name
-from .cgroup import GONE, WAIT_S, Cgroup, CgroupError, explained, failed
-from .files import CgroupNode
-from .host import NEEDED, SELF, Missing, find, is_top
-from .limits import Write
+from mesos_actor.isolation.cgroups.cgroup import GONE, WAIT_S, Cgroup, CgroupError, explained, failed
+from mesos_actor.isolation.cgroups.files import CgroupNode
+from mesos_actor.isolation.cgroups.host import NEEDED, SELF, Missing, find, is_top
+from mesos_actor.isolation.cgroups.limits import Write
+from mesos_actor.isolation.pipeline.paths import directory_name
+from mesos_actor.protocol.errors import InvalidInput
 
 TREE = "mesos-actor"
 TEAM_PREFIX = "_team."

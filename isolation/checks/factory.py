@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ...protocol.messages.containers import LISTENERS, StartCheck
-from ...protocol.messages.values import COMMAND
-from .port import ChecksPort, Prober
+from mesos_actor.isolation.checks.port import ChecksPort, Prober
+from mesos_actor.protocol.messages.containers import LISTENERS, StartCheck
+from mesos_actor.protocol.messages.values import COMMAND
 
 
 def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
@@ -16,12 +16,12 @@ def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
 
     def make_prober(order: StartCheck) -> Prober:
         # Imported here, so that an agent without checks does not load TLS.
-        from ..exec_sessions.target import Targets
-        from .probers import CommandProber, ListenerProber, NetworkProber
+        from mesos_actor.isolation.checks.probers import CommandProber, ListenerProber, NetworkProber
+        from mesos_actor.isolation.exec_sessions.target import Targets
 
         targets = Targets(work_dir, has_cgroups)
         if order.sample is not None:
-            from .gauges import CommandGauge, HttpGauge
+            from mesos_actor.isolation.checks.gauges import CommandGauge, HttpGauge
 
             if order.check.kind == COMMAND:
                 return CommandGauge(order, targets, running, order.sample.gauge)

@@ -18,15 +18,22 @@ from typing import cast
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.containers import Gauge, StartCheck
-from ...protocol.messages.exec_sessions import ExecResult
-from ...protocol.resources.text import shown
-from ...protocol.validation.gauges import MAX_SELECTOR_CHARS, MAX_VALUE, METRIC_LABEL
-from ..exec_sessions.session import SessionProcess
-from ..exec_sessions.target import Targets
-from .port import Outcome, Probe
-from .probers import MAX_READS, WOULD_BLOCK, CommandProber, NetworkProber, follow_session, take_turn
+from mesos_actor.isolation.checks.port import Outcome, Probe
+from mesos_actor.isolation.checks.probers import (
+    MAX_READS,
+    WOULD_BLOCK,
+    CommandProber,
+    NetworkProber,
+    follow_session,
+    take_turn,
+)
+from mesos_actor.isolation.exec_sessions.session import SessionProcess
+from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.containers import Gauge, StartCheck
+from mesos_actor.protocol.messages.exec_sessions import ExecResult
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.gauges import MAX_SELECTOR_CHARS, MAX_VALUE, METRIC_LABEL
 
 MAX_ANSWER_BYTES = 1 << 20
 MAX_VALUES = 20_000

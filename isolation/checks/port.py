@@ -11,12 +11,12 @@ from collections.abc import Callable, Generator, Mapping
 from contextlib import closing
 from typing import NamedTuple, Protocol
 
-from ...protocol.errors import Unavailable
-from ...protocol.ids import Address, ContainerId, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import LISTENERS, ProbeResult, SampleTask, StartCheck, StopChecks
-from ...protocol.ports import BasePort
-from ...protocol.senders import Sender, may_send
+from mesos_actor.protocol.errors import Unavailable
+from mesos_actor.protocol.ids import Address, ContainerId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import LISTENERS, ProbeResult, SampleTask, StartCheck, StopChecks
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartCheck, StopChecks), Sender.PORT)
 MIN_POLL_MS = 10

@@ -20,16 +20,16 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
-from ...protocol.errors import MesosActorError, Unavailable
-from ...protocol.ids import OperationId
-from ...protocol.messages.containers import StartCheck
-from ...protocol.messages.exec_sessions import ExecResult, ReadExec, SpawnExec
-from ...protocol.messages.values import HTTP, HTTPS, TCP
-from ...protocol.validation.network import is_loopback
-from ..exec_sessions.session import SessionProcess
-from ..exec_sessions.target import Targets
-from ..exec_sessions.task_network import LOOPBACK, LOOPBACK_IPV6, TaskNetwork
-from .port import OnlyLoopback, Probe
+from mesos_actor.isolation.checks.port import OnlyLoopback, Probe
+from mesos_actor.isolation.exec_sessions.session import SessionProcess
+from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.isolation.exec_sessions.task_network import LOOPBACK, LOOPBACK_IPV6, TaskNetwork
+from mesos_actor.protocol.errors import MesosActorError, Unavailable
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.containers import StartCheck
+from mesos_actor.protocol.messages.exec_sessions import ExecResult, ReadExec, SpawnExec
+from mesos_actor.protocol.messages.values import HTTP, HTTPS, TCP
+from mesos_actor.protocol.validation.network import is_loopback
 
 MAX_RUNNING = 128
 MAX_RUNNING_PER_TENANT = 16

@@ -11,9 +11,9 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from ..inside import closed_after
-from ..spawn_errors import SpawnError, step
-from . import syscalls as linux_calls
+from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.spawn_errors import SpawnError, step
 
 OCI_VERSION = "1.0.2"
 MAX_QUOTED_BYTES = 500

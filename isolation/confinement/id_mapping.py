@@ -24,8 +24,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from ..images.manifest import ImageUser
-from .id_ranges import RANGE_SIZE
+from mesos_actor.isolation.confinement.id_ranges import RANGE_SIZE
+from mesos_actor.isolation.images.manifest import ImageUser
 
 NOBODY = 65_534
 MAX_MAPPED_GROUPS = 200

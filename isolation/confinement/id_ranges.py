@@ -13,9 +13,9 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from ...protocol.errors import InvalidInput
-from ...runtime.store import sync_directory
-from ..host_paths.processes import helper_of
+from mesos_actor.isolation.host_paths.processes import helper_of
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.store import sync_directory
 
 FIRST_ID = 1 << 31
 RANGE_SIZE = 1 << 16

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import PurePosixPath
 
-from ..mount_table import Mount
+from mesos_actor.isolation.mount_table import Mount
 
 
 def why_not_shown(*, read_only: bool, may_open_any_device: bool) -> str:

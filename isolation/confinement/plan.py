@@ -13,12 +13,12 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from ...protocol.validation import capabilities
-from ...protocol.validation.container import hostname_error
-from . import seccomp
-from .id_mapping import IdMapping, User
-from .id_ranges import FIRST_ID, RANGE_SIZE
+from mesos_actor.isolation.confinement import seccomp
+from mesos_actor.isolation.confinement.id_mapping import IdMapping, User
+from mesos_actor.isolation.confinement.id_ranges import FIRST_ID, RANGE_SIZE
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.validation import capabilities
+from mesos_actor.protocol.validation.container import hostname_error
 
 MAX_VOLUMES: Final = 256
 MAX_GROUPS: Final = 1_000

@@ -12,9 +12,9 @@ import os
 import resource
 from typing import Any
 
-from ..privacy.hiding import enter_landlock_domain
-from ..spawn_errors import step
-from . import syscalls as linux_calls
+from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.privacy.hiding import enter_landlock_domain
+from mesos_actor.isolation.spawn_errors import step
 
 MAX_CAPABILITIES = 64
 """The kernel's sets are of 64 bits; about 41 are in use."""

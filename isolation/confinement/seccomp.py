@@ -17,7 +17,7 @@ import struct
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
-from ...protocol.errors import InvalidInput
+from mesos_actor.protocol.errors import InvalidInput
 
 AUDIT_ARCH: Final = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
 ALLOW: Final = 0x7FFF0000

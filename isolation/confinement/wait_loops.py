@@ -16,8 +16,8 @@ import struct
 from collections.abc import Container, Sequence
 from typing import NamedTuple, NoReturn
 
-from ..portable_calls import pidfd_open, pidfd_send_signal
-from . import syscalls as linux_calls
+from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
 
 FAILED = 127
 """The exit status of a helper that cannot go on."""

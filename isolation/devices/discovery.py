@@ -18,10 +18,10 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.errors import ConfigError
-from ..cgroups.files import text_of
-from . import cdi
-from .filter import DeviceRule
+from mesos_actor.isolation.cgroups.files import text_of
+from mesos_actor.isolation.devices import cdi
+from mesos_actor.isolation.devices.filter import DeviceRule
+from mesos_actor.protocol.errors import ConfigError
 
 MAX_GPUS: Final = 64
 """Maximum GPUs discovered per host. As of 2026, hosts have at most 16."""

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from ..pipeline.isolator import IsolatorError
-from . import cdi
-from .discovery import Gpu
+from mesos_actor.isolation.devices import cdi
+from mesos_actor.isolation.devices.discovery import Gpu
+from mesos_actor.isolation.pipeline.isolator import IsolatorError
 
 HOOK = "createContainer"
 """The kind that nvidia-ctk writes."""

@@ -23,9 +23,9 @@ from typing import Final
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
-from ..cgroups.cgroup import CgroupError
-from ..confinement import syscalls as linux_calls
+from mesos_actor.isolation.cgroups.cgroup import CgroupError
+from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.protocol.errors import InvalidInput
 
 ANY: Final = -1
 """Wildcard for a major or minor number."""

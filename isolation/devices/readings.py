@@ -9,9 +9,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from ...protocol.messages.health import GpuReading
-from ..cgroups.files import text_of
-from .discovery import AMD, NVIDIA, Gpu
+from mesos_actor.isolation.cgroups.files import text_of
+from mesos_actor.isolation.devices.discovery import AMD, NVIDIA, Gpu
+from mesos_actor.protocol.messages.health import GpuReading
 
 
 def read_gpus(gpus: Sequence[Gpu], root: str = "/") -> list[GpuReading]:

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import msgspec
 
-from ...protocol.messages.health import GpusCounted, GpusMeasured
-from ..launcher.process_tree import boot_id
-from ..pipeline.records import Assigned
-from .discovery import Gpu, discover
-from .readings import read_gpus
+from mesos_actor.isolation.devices.discovery import Gpu, discover
+from mesos_actor.isolation.devices.readings import read_gpus
+from mesos_actor.isolation.launcher.process_tree import boot_id
+from mesos_actor.isolation.pipeline.records import Assigned
+from mesos_actor.protocol.messages.health import GpusCounted, GpusMeasured
 
 ASSIGNMENTS_DIRECTORY = "gpus"
 """In the work directory: the records of which container has which cards."""

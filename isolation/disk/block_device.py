@@ -19,7 +19,7 @@ from typing import Final
 
 import msgspec
 
-from ...protocol.messages.values import TaskLimits
+from mesos_actor.protocol.messages.values import TaskLimits
 
 IO_FIELDS: Final = ("io_read_bytes", "io_write_bytes", "io_reads", "io_writes")
 """Fields of TaskLimits that are about the disk of the sandbox."""

@@ -17,8 +17,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from ..inside import closed_after, remove_all
-from ..transfer.records import MAX_DEPTH
+from mesos_actor.isolation.inside import closed_after, remove_all
+from mesos_actor.isolation.transfer.records import MAX_DEPTH
 
 LIST_NAME = ".mesos-actor-inherited"
 MAX_ENTRIES = 100_000

@@ -18,18 +18,18 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote
 
-from ...protocol.container_settings import ContainerSettings
-from ...protocol.errors import StorageError
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.ports import TimerHandle
-from ..host_paths.accounts import Owner
-from ..pipeline.isolator import IsolatorContext, IsolatorError, Limitation
-from ..pipeline.paths import directory_name
-from ..pipeline.records import ExecContexts
-from .limit import disk_limitation, shown_size
-from .usage import DiskUsage, Look, Round, ScanTarget, Schedule
-from .volumes import limit_directory
+from mesos_actor.isolation.disk.limit import disk_limitation, shown_size
+from mesos_actor.isolation.disk.usage import DiskUsage, Look, Round, ScanTarget, Schedule
+from mesos_actor.isolation.disk.volumes import limit_directory
+from mesos_actor.isolation.host_paths.accounts import Owner
+from mesos_actor.isolation.pipeline.isolator import IsolatorContext, IsolatorError, Limitation
+from mesos_actor.isolation.pipeline.paths import directory_name
+from mesos_actor.isolation.pipeline.records import ExecContexts
+from mesos_actor.protocol.container_settings import ContainerSettings
+from mesos_actor.protocol.errors import StorageError
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.ports import TimerHandle
 
 DEFAULT_MAX_BYTES = 20 << 30
 DEFAULT_HOMES_PER_DISK = 10

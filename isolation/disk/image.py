@@ -13,11 +13,11 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from ...protocol.errors import ConfigError
-from ...runtime.work_directory import IMAGE_FILE
-from ..inside import closed_after
-from .limit import shown_size
-from .quota import why_no_quotas
+from mesos_actor.isolation.disk.limit import shown_size
+from mesos_actor.isolation.disk.quota import why_no_quotas
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.runtime.work_directory import IMAGE_FILE
 
 TIMEOUT_S = 240.0
 """Limit on each program, below the start timeout of the systemd unit."""

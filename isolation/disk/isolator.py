@@ -26,20 +26,27 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import LaunchContainer, Usage
-from ...protocol.ports import TimerHandle
-from ..checkpoint_links import find_link
-from ..images.directory import Parts, Tree
-from ..images.errors import FULL_ERRNOS
-from ..inside import closed_after, open_inside
-from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError, Limitation
-from ..pipeline.paths import sandbox_of, sandboxes_of, writable_layer_of
-from ..pipeline.records import ContainerRecords
-from .limit import HEADROOM_BYTES, ProjectIds, disk_limitation
-from .quota import ProjectQuotas
-from .usage import DiskUsage, LoopSchedule, Round, ScanTarget, Schedule, WalkPacer, measured
+from mesos_actor.isolation.checkpoint_links import find_link
+from mesos_actor.isolation.disk.limit import HEADROOM_BYTES, ProjectIds, disk_limitation
+from mesos_actor.isolation.disk.quota import ProjectQuotas
+from mesos_actor.isolation.disk.usage import DiskUsage, LoopSchedule, Round, ScanTarget, Schedule, WalkPacer, measured
+from mesos_actor.isolation.images.directory import Parts, Tree
+from mesos_actor.isolation.images.errors import FULL_ERRNOS
+from mesos_actor.isolation.inside import closed_after, open_inside
+from mesos_actor.isolation.pipeline.isolator import (
+    BaseIsolator,
+    Contribution,
+    Ending,
+    IsolatorContext,
+    IsolatorError,
+    Limitation,
+)
+from mesos_actor.isolation.pipeline.paths import sandbox_of, sandboxes_of, writable_layer_of
+from mesos_actor.isolation.pipeline.records import ContainerRecords
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
+from mesos_actor.protocol.ports import TimerHandle
 
 MAX_TRIES = 64
 """Maximum ids tried to find one with no remaining usage."""

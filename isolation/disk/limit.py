@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ..pipeline.isolator import Limitation
-from .usage import DiskUsage
+from mesos_actor.isolation.disk.usage import DiskUsage
+from mesos_actor.isolation.pipeline.isolator import Limitation
 
 FIRST_PROJECT = 5_000
 LAST_PROJECT = 10_000

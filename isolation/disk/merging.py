@@ -12,10 +12,10 @@ import stat
 from collections.abc import Sequence
 from pathlib import Path
 
-from ..inside import closed_after, remove_all
-from ..transfer.records import MAX_DEPTH
-from .deletions import LIST_NAME, apply_deletions, find_deletions, write_list
-from .sync import sync_tree
+from mesos_actor.isolation.disk.deletions import LIST_NAME, apply_deletions, find_deletions, write_list
+from mesos_actor.isolation.disk.sync import sync_tree
+from mesos_actor.isolation.inside import closed_after, remove_all
+from mesos_actor.isolation.transfer.records import MAX_DEPTH
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 

@@ -17,9 +17,9 @@ import stat
 import struct
 from pathlib import Path
 
-from ...protocol.errors import InvalidInput
-from ...runtime.file_names import naming
-from ..confinement.syscalls import syscall
+from mesos_actor.isolation.confinement.syscalls import syscall
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.file_names import naming
 
 _QUOTACTL_FD = 443
 """The system call's number, the same on every architecture."""

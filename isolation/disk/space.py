@@ -13,10 +13,17 @@ import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ContainerId, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import (
+from mesos_actor.isolation.checkpoint_links import find_link
+from mesos_actor.isolation.confinement import syscalls
+from mesos_actor.isolation.disk.fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
+from mesos_actor.isolation.disk.limit import shown_name, shown_size
+from mesos_actor.isolation.disk.usage import DiskUsage, Look, LoopSchedule, Round, ScanTarget, Schedule
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.pipeline.paths import sandbox_of
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ContainerId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import (
     DiskSpace,
     LookAtDisk,
     MeasureSandboxes,
@@ -24,16 +31,9 @@ from ...protocol.messages.containers import (
     SandboxSize,
     SandboxSizes,
 )
-from ...protocol.ports import Outlet, TimerHandle
-from ...protocol.senders import Sender, may_send
-from ...runtime.storage.reserve import Reserve, is_full, remedy
-from ..checkpoint_links import find_link
-from ..confinement import syscalls
-from ..inside import closed_after
-from ..pipeline.paths import sandbox_of
-from .fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
-from .limit import shown_name, shown_size
-from .usage import DiskUsage, Look, LoopSchedule, Round, ScanTarget, Schedule
+from mesos_actor.protocol.ports import Outlet, TimerHandle
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.storage.reserve import Reserve, is_full, remedy
 
 RESERVE_AGAIN_S = 60.0
 """Interval between attempts to refill the reserve."""

@@ -19,21 +19,21 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, FrameworkId, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import FilesSynced, SyncFiles, SyncOutput
-from ...protocol.ports import Outlet
-from ...protocol.senders import Sender, may_send
-from ..confinement import syscalls
-from ..inside import closed_after, open_inside
-from ..launcher.output_note import NOTE_NAMES, WARNINGS_NAME
-from ..output.files import STREAMS, is_empty
-from ..pipeline.paths import TEMPORARY, sandbox_of
-from ..pipeline.threads import Threads
-from ..pipeline.volumes import directory_of
-from .quota import XFS_MAGIC, magic_of
-from .space import keep_write_errors, sync_file_system
+from mesos_actor.isolation.confinement import syscalls
+from mesos_actor.isolation.disk.quota import XFS_MAGIC, magic_of
+from mesos_actor.isolation.disk.space import keep_write_errors, sync_file_system
+from mesos_actor.isolation.inside import closed_after, open_inside
+from mesos_actor.isolation.launcher.output_note import NOTE_NAMES, WARNINGS_NAME
+from mesos_actor.isolation.output.files import STREAMS, is_empty
+from mesos_actor.isolation.pipeline.paths import TEMPORARY, sandbox_of
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.isolation.pipeline.volumes import directory_of
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, FrameworkId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import FilesSynced, SyncFiles, SyncOutput
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = {SyncFiles: Sender.PORT, SyncOutput: Sender.PORT}
 THREADS_PER_JOB = 32

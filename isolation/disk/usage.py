@@ -21,10 +21,10 @@ from typing import NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from ...protocol.ids import ContainerId
-from ...protocol.ports import TimerHandle
-from ..inside import open_inside
-from ..pipeline.threads import Threads
+from mesos_actor.isolation.inside import open_inside
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.ports import TimerHandle
 
 ENTRIES_A_SLICE = 10_000
 """Entries scanned per slice; takes about 20 ms."""

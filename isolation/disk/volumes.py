@@ -12,24 +12,24 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
-from ...protocol.errors import ConfigError, InvalidInput
-from ...protocol.ids import Address, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.checkpoints import ROLE as CHECKPOINTS
-from ...protocol.messages.checkpoints import DirectoriesMerged, MergeDirectories
-from ...protocol.messages.operations import TendVolume, VolumeTended
-from ...protocol.ports import Outlet
-from ...protocol.resources.bundle import Resources
-from ...protocol.resources.operations import checkpointed
-from ...protocol.senders import Sender, may_send
-from ...runtime.store import sync_directory
-from ..inside import closed_after, remove_tree
-from ..pipeline.threads import Threads
-from ..pipeline.volumes import directory_of
-from .limit import FIRST_VOLUME_PROJECT, HEADROOM_BYTES, LAST_VOLUME_PROJECT
-from .merging import merge_directories
-from .quota import ProjectQuotas, QuotaError
-from .usage import measured
+from mesos_actor.isolation.disk.limit import FIRST_VOLUME_PROJECT, HEADROOM_BYTES, LAST_VOLUME_PROJECT
+from mesos_actor.isolation.disk.merging import merge_directories
+from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
+from mesos_actor.isolation.disk.usage import measured
+from mesos_actor.isolation.inside import closed_after, remove_tree
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.isolation.pipeline.volumes import directory_of
+from mesos_actor.protocol.errors import ConfigError, InvalidInput
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.checkpoints import ROLE as CHECKPOINTS
+from mesos_actor.protocol.messages.checkpoints import DirectoriesMerged, MergeDirectories
+from mesos_actor.protocol.messages.operations import TendVolume, VolumeTended
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.operations import checkpointed
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.store import sync_directory
 
 ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT, MergeDirectories: Sender.PORT}
 

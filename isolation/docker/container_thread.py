@@ -17,34 +17,15 @@ from typing import Any
 
 import msgspec
 
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import ContainerExited, LaunchContainer
-from ...protocol.messages.values import Volume
-from ...protocol.ownership import TRUSTED
-from ...protocol.validation.container import sandbox_source
-from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
-from ..confinement import later_mounts
-from ..disk.block_device import NoDisk, disk_for
-from ..host_paths.accounts import refresh_account
-from ..host_paths.processes import cancelled_by, helper_of
-from ..host_paths.rights import Reader, ReadRules
-from ..images.errors import FULL_ERRNOS, ImageError, image_failure_text
-from ..images.logins import Login, login_of
-from ..images.source import open_regular
-from ..inside import real_path
-from ..launcher.output_note import add_warning
-from ..mount_table import read_mounts
-from ..pipeline.command import CommandError, as_host_user, host_identity, owner_of
-from ..pipeline.fetch import DEFAULT_SOURCES, Sources, fetch
-from ..pipeline.helper_process import FetchError
-from ..pipeline.isolator import IsolatorError
-from . import exits, team_images
-from .engine import Engine, EngineError, ignoring
-from .private_images import ImagePermit, LastPin
-from .processes import is_in_container, runs_in_container
-from .relay import Relay, RelayReport
-from .saved_states import SavedState, save_state
-from .spec import (
+from mesos_actor.isolation.confinement import later_mounts
+from mesos_actor.isolation.disk.block_device import NoDisk, disk_for
+from mesos_actor.isolation.docker import exits, team_images
+from mesos_actor.isolation.docker.engine import Engine, EngineError, ignoring
+from mesos_actor.isolation.docker.private_images import ImagePermit, LastPin
+from mesos_actor.isolation.docker.processes import is_in_container, runs_in_container
+from mesos_actor.isolation.docker.relay import Relay, RelayReport
+from mesos_actor.isolation.docker.saved_states import SavedState, save_state
+from mesos_actor.isolation.docker.spec import (
     EngineState,
     create_parameters,
     engine_name,
@@ -54,6 +35,25 @@ from .spec import (
     spec_of,
     volume_error,
 )
+from mesos_actor.isolation.host_paths.accounts import refresh_account
+from mesos_actor.isolation.host_paths.processes import cancelled_by, helper_of
+from mesos_actor.isolation.host_paths.rights import Reader, ReadRules
+from mesos_actor.isolation.images.errors import FULL_ERRNOS, ImageError, image_failure_text
+from mesos_actor.isolation.images.logins import Login, login_of
+from mesos_actor.isolation.images.source import open_regular
+from mesos_actor.isolation.inside import real_path
+from mesos_actor.isolation.launcher.output_note import add_warning
+from mesos_actor.isolation.mount_table import read_mounts
+from mesos_actor.isolation.pipeline.command import CommandError, as_host_user, host_identity, owner_of
+from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources, fetch
+from mesos_actor.isolation.pipeline.helper_process import FetchError
+from mesos_actor.isolation.pipeline.isolator import IsolatorError
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
+from mesos_actor.protocol.messages.values import Volume
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.validation.container import sandbox_source
+from mesos_actor.protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
 
 ENGINE_PAUSE_S = 1.0
 """Retry delay while the engine is unreachable."""

@@ -23,10 +23,38 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import (
+from mesos_actor.isolation.docker.container_thread import VANISHED_TRIES, ContainerThread, WatchOptions
+from mesos_actor.isolation.docker.engine import Engine, EngineError, ignoring, open_engine
+from mesos_actor.isolation.docker.processes import kill_container
+from mesos_actor.isolation.docker.relay import RELAYS_DIRECTORY, remove_other_reports
+from mesos_actor.isolation.docker.saved_states import load_states, save_all_states
+from mesos_actor.isolation.docker.spec import (
+    CONTAINER_LABEL,
+    FRAMEWORK_LABEL,
+    EngineState,
+    agent_key,
+    engine_name,
+    engine_update,
+)
+from mesos_actor.isolation.host_paths.slow_starts import SlowStarts
+from mesos_actor.isolation.images.errors import FULL_ERRNOS, ImageDenied, ImageError
+from mesos_actor.isolation.images.logins import login_of
+from mesos_actor.isolation.images.registry import RegistryOptions, look_up_image
+from mesos_actor.isolation.pipeline.command import CommandError
+from mesos_actor.isolation.pipeline.digests import answer_lookup
+from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter, recovered_of
+from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES, Sources
+from mesos_actor.isolation.pipeline.isolator import IsolatorError
+from mesos_actor.isolation.pipeline.leases import Leases
+from mesos_actor.isolation.pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
+from mesos_actor.isolation.pipeline.peaks import Peaks
+from mesos_actor.isolation.pipeline.ports import find_taken_port
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.isolation.pipeline.usage import Measurements, ProcessTrees
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     ContainerStarted,
@@ -42,32 +70,11 @@ from ...protocol.messages.containers import (
     UpdateContainer,
     WriteFile,
 )
-from ...protocol.messages.health import ENGINE
-from ...protocol.ports import Outlet, TimerHandle
-from ...protocol.validation.image_reference import ImageSummary
-from ...protocol.validation.network import port_taken_text
-from ...protocol.validation.team_limits import default_pids
-from ..host_paths.slow_starts import SlowStarts
-from ..images.errors import FULL_ERRNOS, ImageDenied, ImageError
-from ..images.logins import login_of
-from ..images.registry import RegistryOptions, look_up_image
-from ..pipeline.command import CommandError
-from ..pipeline.digests import answer_lookup
-from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter, recovered_of
-from ..pipeline.fetch import DEFAULT_SOURCES, Sources
-from ..pipeline.isolator import IsolatorError
-from ..pipeline.leases import Leases
-from ..pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
-from ..pipeline.peaks import Peaks
-from ..pipeline.ports import find_taken_port
-from ..pipeline.threads import Threads
-from ..pipeline.usage import Measurements, ProcessTrees
-from .container_thread import VANISHED_TRIES, ContainerThread, WatchOptions
-from .engine import Engine, EngineError, ignoring, open_engine
-from .processes import kill_container
-from .relay import RELAYS_DIRECTORY, remove_other_reports
-from .saved_states import load_states, save_all_states
-from .spec import CONTAINER_LABEL, FRAMEWORK_LABEL, EngineState, agent_key, engine_name, engine_update
+from mesos_actor.protocol.messages.health import ENGINE
+from mesos_actor.protocol.ports import Outlet, TimerHandle
+from mesos_actor.protocol.validation.image_reference import ImageSummary
+from mesos_actor.protocol.validation.network import port_taken_text
+from mesos_actor.protocol.validation.team_limits import default_pids
 
 CALL_THREADS = 8
 PAUSES_PER_PING = 5

@@ -16,10 +16,10 @@ from collections.abc import Callable, Generator
 from typing import IO, Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
-from ...protocol.errors import MesosActorError
-from ..images.logins import Login
-from .relay_process import Events
-from .spec import AGENT_LABEL, EngineState
+from mesos_actor.isolation.docker.relay_process import Events
+from mesos_actor.isolation.docker.spec import AGENT_LABEL, EngineState
+from mesos_actor.isolation.images.logins import Login
+from mesos_actor.protocol.errors import MesosActorError
 
 CALL_TIMEOUT_S = 120
 """Timeout of one call, like kubelet's --runtime-request-timeout. An engine is slow while starting many containers."""

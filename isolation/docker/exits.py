@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import ContainerExited
-from .engine import Engine
-from .relay import RelayReport
-from .spec import EngineState, exited_of
+from mesos_actor.isolation.docker.engine import Engine
+from mesos_actor.isolation.docker.relay import RelayReport
+from mesos_actor.isolation.docker.spec import EngineState, exited_of
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import ContainerExited
 
 STOPPED = "Docker Engine has stopped the container"
 REMOVED = "somebody removed the container from the engine"

@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.validation.image_reference import parse_image_reference
-from ..images.logins import Login, fingerprint
-from .engine import EngineError
+from mesos_actor.isolation.docker.engine import EngineError
+from mesos_actor.isolation.images.logins import Login, fingerprint
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.validation.image_reference import parse_image_reference
 
 MAX_PERMITS = 200
 """For one repository. The oldest are forgotten, which costs their holders a request to the registry."""

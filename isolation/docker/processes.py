@@ -6,9 +6,9 @@ from contextlib import suppress
 from pathlib import Path
 from signal import SIGKILL
 
-from ..inside import closed_after
-from ..launcher.process_tree import stat_of
-from ..portable_calls import pidfd_open, pidfd_send_signal
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.launcher.process_tree import stat_of
+from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
 
 
 def is_in_container(pid: int, engine_id: str) -> bool:

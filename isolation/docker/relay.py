@@ -23,13 +23,13 @@ from typing import BinaryIO
 
 import msgspec
 
-from ...runtime.own_python import own_python
-from ..inside import closed_after
-from ..launcher.output_note import add_warning
-from ..output.files import STREAMS, open_sandbox
-from . import relay_process
-from .engine import Engine, ignoring
-from .spec import EngineState
+from mesos_actor.isolation.docker import relay_process
+from mesos_actor.isolation.docker.engine import Engine, ignoring
+from mesos_actor.isolation.docker.spec import EngineState
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.launcher.output_note import add_warning
+from mesos_actor.isolation.output.files import STREAMS, open_sandbox
+from mesos_actor.runtime.own_python import own_python
 
 RELAYS_DIRECTORY = "docker_relays"
 REPORT_SUFFIX = ".json"

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import msgspec
 
-from .processes import is_in_container, runs_in_container
-from .relay import RELAYS_DIRECTORY, REPORT_SUFFIX, STATE_SUFFIX, report_path
-from .spec import EngineState
+from mesos_actor.isolation.docker.processes import is_in_container, runs_in_container
+from mesos_actor.isolation.docker.relay import RELAYS_DIRECTORY, REPORT_SUFFIX, STATE_SUFFIX, report_path
+from mesos_actor.isolation.docker.spec import EngineState
 
 COMPLETE_MARKER = "docker_states_saved"
 """Exists once the containers of earlier agents are saved too."""

@@ -19,11 +19,18 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol import environment
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import ContainerExited, LaunchContainer
-from ...protocol.messages.values import (
+from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES, QUOTA_MIN_US
+from mesos_actor.isolation.network.host_address import find_cluster_address
+from mesos_actor.isolation.pipeline.command import CommandError, directory_of, launch_environment
+from mesos_actor.isolation.pipeline.paths import SANDBOX_INSIDE
+from mesos_actor.isolation.pipeline.volumes import hand_over, sandbox_owner
+from mesos_actor.isolation.privacy.plan import SECRETS_INSIDE, secret_mounts
+from mesos_actor.isolation.privacy.secret_files import SecretFiles
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
+from mesos_actor.protocol.messages.values import (
     NO_LIMITS,
     UNLIMITED,
     Command,
@@ -33,21 +40,14 @@ from ...protocol.messages.values import (
     TaskLimits,
     Volume,
 )
-from ...protocol.resources.bundle import Resources
-from ...protocol.validation import capabilities
-from ...protocol.validation.container import container_error
-from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
-from ...protocol.validation.limits import PERIOD_US
-from ...protocol.validation.network import BRIDGE, ports_text, published_error
-from ...protocol.validation.rlimits import rlimits_error
-from ...protocol.validation.team_limits import default_pids
-from ..cgroups.limits import MEM_MIN_BYTES, QUOTA_MIN_US
-from ..network.host_address import find_cluster_address
-from ..pipeline.command import CommandError, directory_of, launch_environment
-from ..pipeline.paths import SANDBOX_INSIDE
-from ..pipeline.volumes import hand_over, sandbox_owner
-from ..privacy.plan import SECRETS_INSIDE, secret_mounts
-from ..privacy.secret_files import SecretFiles
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.validation import capabilities
+from mesos_actor.protocol.validation.container import container_error
+from mesos_actor.protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
+from mesos_actor.protocol.validation.limits import PERIOD_US
+from mesos_actor.protocol.validation.network import BRIDGE, ports_text, published_error
+from mesos_actor.protocol.validation.rlimits import rlimits_error
+from mesos_actor.protocol.validation.team_limits import default_pids
 
 SHARES_A_CPU = 1_024
 SHARES_MIN = 2

@@ -13,7 +13,7 @@ import tarfile
 import threading
 from typing import IO
 
-from .engine import Engine, EngineError
+from mesos_actor.isolation.docker.engine import Engine, EngineError
 
 REGISTRY = "mesos-actor.invalid"
 """The start of the derived images' names. No task may name such an image, which may be another team's private one."""

@@ -20,12 +20,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from ...protocol.messages.exec_sessions import CHUNK_BYTES
-from ..docker.engine import CALL_TIMEOUT_S, Engine, EngineError
-from ..docker.processes import is_in_container
-from ..launcher.process_tree import stat_of
-from ..portable_calls import pidfd_open
-from .supervisor import CUT_SHORT, is_cut_short
+from mesos_actor.isolation.docker.engine import CALL_TIMEOUT_S, Engine, EngineError
+from mesos_actor.isolation.docker.processes import is_in_container
+from mesos_actor.isolation.exec_sessions.supervisor import CUT_SHORT, is_cut_short
+from mesos_actor.isolation.launcher.process_tree import stat_of
+from mesos_actor.isolation.portable_calls import pidfd_open
+from mesos_actor.protocol.messages.exec_sessions import CHUNK_BYTES
 
 HEADER_BYTES = 8
 POLL_S = 0.05

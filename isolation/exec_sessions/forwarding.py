@@ -8,13 +8,13 @@ import socket
 from collections.abc import Callable, Generator, Iterable
 from typing import TypeVar
 
-from ...protocol.errors import InvalidInput, Unavailable
-from ...protocol.ids import OperationId
-from ...protocol.messages.exec_sessions import BATCH_BYTES, ExecResult, OpenForward
-from ...runtime.multiplexer import MAX_CONNECTIONS, Multiplexer
-from .session import Streams
-from .target import Targets
-from .task_network import LOOPBACK, LOOPBACK_IPV6, TaskNetwork
+from mesos_actor.isolation.exec_sessions.session import Streams
+from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.isolation.exec_sessions.task_network import LOOPBACK, LOOPBACK_IPV6, TaskNetwork
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.exec_sessions import BATCH_BYTES, ExecResult, OpenForward
+from mesos_actor.runtime.multiplexer import MAX_CONNECTIONS, Multiplexer
 
 MAX_CONNECTIONS_OF_ALL = 4 * MAX_CONNECTIONS
 """Of one agent; a tenant may have MAX_CONNECTIONS. Each can hold BATCH_BYTES of its memory."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.exec_sessions import MAX_WRITES, WriteExec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.exec_sessions import MAX_WRITES, WriteExec
 
 
 class InputQueue:

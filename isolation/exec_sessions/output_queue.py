@@ -6,8 +6,8 @@ from collections import deque
 
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.exec_sessions import MAX_READS, ExecResult, ReadExec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.exec_sessions import MAX_READS, ExecResult, ReadExec
 
 
 class OutputQueue:

@@ -16,11 +16,21 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ...protocol.backoff import Backoff
-from ...protocol.errors import MesosActorError
-from ...protocol.ids import Address, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.exec_sessions import (
+from mesos_actor.isolation.confinement.wait_loops import INPUT, TERMINAL
+from mesos_actor.isolation.exec_sessions.forwarding import Forwarding
+from mesos_actor.isolation.exec_sessions.session import SessionProcess, Streams
+from mesos_actor.isolation.exec_sessions.stand_in import FindStandIn, start_stand_in
+from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.isolation.launcher.stopping import programs
+from mesos_actor.isolation.output.files import STREAMS
+from mesos_actor.isolation.pipeline.command import CommandError
+from mesos_actor.isolation.portable_calls import pidfd_send_signal
+from mesos_actor.isolation.sandbox import ReadError, read_piece
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.exec_sessions import (
     CloseExec,
     ControlExec,
     EndAttachment,
@@ -32,19 +42,9 @@ from ...protocol.messages.exec_sessions import (
     SpawnExec,
     WriteExec,
 )
-from ...protocol.messages.values import Command
-from ...protocol.ports import BasePort
-from ...protocol.senders import Sender, may_send
-from ..confinement.wait_loops import INPUT, TERMINAL
-from ..launcher.stopping import programs
-from ..output.files import STREAMS
-from ..pipeline.command import CommandError
-from ..portable_calls import pidfd_send_signal
-from ..sandbox import ReadError, read_piece
-from .forwarding import Forwarding
-from .session import SessionProcess, Streams
-from .stand_in import FindStandIn, start_stand_in
-from .target import Targets
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender, may_send
 
 WrapSession = Callable[[Command], Command]
 
@@ -211,7 +211,7 @@ def _engine_threads() -> concurrent.futures.Executor:
 
 
 def _signal_in_engine(container: str, request: SendSignal) -> ExecResult:
-    from ..docker.engine import EngineError, open_engine
+    from mesos_actor.isolation.docker.engine import EngineError, open_engine
 
     try:
         with contextlib.closing(open_engine()) as engine:

@@ -28,9 +28,19 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput, MesosActorError
-from ...protocol.ids import OperationId
-from ...protocol.messages.exec_sessions import (
+from mesos_actor.isolation.cgroups.out_of_memory import SessionWatch
+from mesos_actor.isolation.exec_sessions.input_queue import InputQueue
+from mesos_actor.isolation.exec_sessions.output_queue import OutputQueue
+from mesos_actor.isolation.exec_sessions.supervisor import CUT_SHORT
+from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.isolation.launcher.process_tree import kill_descendants, stat_of
+from mesos_actor.isolation.pipeline.command import CommandError
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.isolation.pipeline.usage import SUPERVISED
+from mesos_actor.isolation.portable_calls import memfd_create, pidfd_open
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.exec_sessions import (
     CHUNK_BYTES,
     ControlExec,
     ExecResult,
@@ -39,17 +49,7 @@ from ...protocol.messages.exec_sessions import (
     Window,
     WriteExec,
 )
-from ...runtime.own_python import Invocation, own_python, with_packages
-from ..cgroups.out_of_memory import SessionWatch
-from ..launcher.process_tree import kill_descendants, stat_of
-from ..pipeline.command import CommandError
-from ..pipeline.threads import Threads
-from ..pipeline.usage import SUPERVISED
-from ..portable_calls import memfd_create, pidfd_open
-from .input_queue import InputQueue
-from .output_queue import OutputQueue
-from .supervisor import CUT_SHORT
-from .target import Targets
+from mesos_actor.runtime.own_python import Invocation, own_python, with_packages
 
 BURST_BYTES = 1 << 20
 """The size of an output pipe whose client reads ahead."""

@@ -22,11 +22,18 @@ import signal
 import sys
 from typing import Any, NoReturn
 
-from ..confinement import privileges
-from ..confinement.syscalls import CLONE_NEWPID, CLONE_NEWUSER, PR_SET_DUMPABLE, PR_SET_PDEATHSIG, prctl, setns
-from ..confinement.terminal import take_control
-from ..launcher.cgroup_members import write_file
-from ..launcher.process_tree import (
+from mesos_actor.isolation.confinement import privileges
+from mesos_actor.isolation.confinement.syscalls import (
+    CLONE_NEWPID,
+    CLONE_NEWUSER,
+    PR_SET_DUMPABLE,
+    PR_SET_PDEATHSIG,
+    prctl,
+    setns,
+)
+from mesos_actor.isolation.confinement.terminal import take_control
+from mesos_actor.isolation.launcher.cgroup_members import write_file
+from mesos_actor.isolation.launcher.process_tree import (
     children_of,
     descendants_of,
     kill_descendants,
@@ -35,8 +42,8 @@ from ..launcher.process_tree import (
     signal_session,
     stat_of,
 )
-from ..launcher.program import UMASK
-from ..launcher.spawn import (
+from mesos_actor.isolation.launcher.program import UMASK
+from mesos_actor.isolation.launcher.spawn import (
     DEFAULT_PATH,
     OOM_SCORE_FILE,
     bind_to_processors,
@@ -45,8 +52,8 @@ from ..launcher.spawn import (
     execute,
     resolve,
 )
-from ..portable_calls import pidfd_open
-from ..spawn_errors import SpawnError, error_text, step
+from mesos_actor.isolation.portable_calls import pidfd_open
+from mesos_actor.isolation.spawn_errors import SpawnError, error_text, step
 
 PR_SET_CHILD_SUBREAPER = 36
 MAX_ERROR_BYTES = 1_000

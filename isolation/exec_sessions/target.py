@@ -10,26 +10,34 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol import environment
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.exec_sessions import SpawnExec
-from ...protocol.passed_variables import PREFIX
-from ...protocol.validation.container import DOCKER
-from ...transport.descriptors import inherited
-from ..cgroups.host import cgroup_of
-from ..cgroups.session_scores import SESSION_SCORES
-from ..cgroups.tree import is_cgroup_of
-from ..confinement.namespaces import KINDS
-from ..docker import spec
-from ..host_paths.accounts import refresh_account
-from ..inside import closed_after
-from ..launcher.process_tree import children_of, marker_of, stat_of
-from ..pipeline.command import CommandError, argv_of, directory_of, environment_of, limits_of, owner_of, umask_of
-from ..pipeline.paths import directory_name, sandbox_of
-from ..pipeline.records import ExecContext, ExecContexts
-from ..portable_calls import pidfd_open
-from ..privacy.secret_files import SecretFiles
-from ..reuse.terms import forbid_reuse
+from mesos_actor.isolation.cgroups.host import cgroup_of
+from mesos_actor.isolation.cgroups.session_scores import SESSION_SCORES
+from mesos_actor.isolation.cgroups.tree import is_cgroup_of
+from mesos_actor.isolation.confinement.namespaces import KINDS
+from mesos_actor.isolation.docker import spec
+from mesos_actor.isolation.host_paths.accounts import refresh_account
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.launcher.process_tree import children_of, marker_of, stat_of
+from mesos_actor.isolation.pipeline.command import (
+    CommandError,
+    argv_of,
+    directory_of,
+    environment_of,
+    limits_of,
+    owner_of,
+    umask_of,
+)
+from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
+from mesos_actor.isolation.pipeline.records import ExecContext, ExecContexts
+from mesos_actor.isolation.portable_calls import pidfd_open
+from mesos_actor.isolation.privacy.secret_files import SecretFiles
+from mesos_actor.isolation.reuse.terms import forbid_reuse
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.exec_sessions import SpawnExec
+from mesos_actor.protocol.passed_variables import PREFIX
+from mesos_actor.protocol.validation.container import DOCKER
+from mesos_actor.transport.descriptors import inherited
 
 PROC_NAMES = {"mount": "mnt", "pid": "pid_for_children"}
 """Kinds of namespaces that have another name in /proc."""

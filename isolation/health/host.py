@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from ...protocol.messages.containers import ReportCondition
-from ...protocol.messages.health import FIREWALL, NOEXEC, HostMeasured
-from ..network.commands import NetworkError, NetworkHost
-from ..network.firewall import dropping_chain
+from mesos_actor.isolation.network.commands import NetworkError, NetworkHost
+from mesos_actor.isolation.network.firewall import dropping_chain
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.health import FIREWALL, NOEXEC, HostMeasured
 
 
 def check_noexec(work_dir: Path) -> ReportCondition:

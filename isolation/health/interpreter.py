@@ -9,9 +9,9 @@ from pathlib import Path
 
 import msgspec
 
-from ...protocol.messages.containers import ReportCondition
-from ...protocol.messages.health import PYTHON
-from ...runtime.own_python import own_python
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.health import PYTHON
+from mesos_actor.runtime.own_python import own_python
 
 TIMEOUT_S = 60
 _PROGRAM = "import os, sys; os.stat(sys.argv[1]); sys.path += sys.argv[2:]; import ctypes, msgspec, socket"

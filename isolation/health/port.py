@@ -13,13 +13,13 @@ from typing import Protocol, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.durations import exact_text
-from ...protocol.ids import Address, Principal, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import ReportCondition
-from ...protocol.messages.health import HEALTH_CHECK, UNCHECKED, CheckHost, CountGpus, GpusCounted
-from ...protocol.ports import Outlet, TimerHandle
-from ...protocol.senders import Sender, may_send
+from mesos_actor.protocol.durations import exact_text
+from mesos_actor.protocol.ids import Address, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.health import HEALTH_CHECK, UNCHECKED, CheckHost, CountGpus, GpusCounted
+from mesos_actor.protocol.ports import Outlet, TimerHandle
+from mesos_actor.protocol.senders import Sender, may_send
 
 T = TypeVar("T")
 

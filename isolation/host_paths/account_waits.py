@@ -23,14 +23,14 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.ports import Outlet
-from ..pipeline.isolator import IsolatorError
-from ..pipeline.threads import Threads
-from . import accounts
-from .home_states import NO_HOME, HomeState
-from .processes import cancelled_by, helper_of
+from mesos_actor.isolation.host_paths import accounts
+from mesos_actor.isolation.host_paths.home_states import NO_HOME, HomeState
+from mesos_actor.isolation.host_paths.processes import cancelled_by, helper_of
+from mesos_actor.isolation.pipeline.isolator import IsolatorError
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.ports import Outlet
 
 MAX_MISSING_S = 30.0
 MAX_UNMOUNTED_S = 300.0

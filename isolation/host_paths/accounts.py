@@ -11,9 +11,9 @@ import threading
 import time
 from typing import NamedTuple
 
-from ...protocol.errors import MesosActorError
-from .processes import helper_of
-from .rights import Reader
+from mesos_actor.isolation.host_paths.processes import helper_of
+from mesos_actor.isolation.host_paths.rights import Reader
+from mesos_actor.protocol.errors import MesosActorError
 
 MAX_AGE_S = 10.0
 """An older answer is not used for a launch, so a change of an account applies within this time."""

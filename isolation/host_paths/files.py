@@ -8,8 +8,8 @@ import os
 import stat
 from typing import Any
 
-from .processes import Helper, helper_of
-from .rights import ReadRules
+from mesos_actor.isolation.host_paths.processes import Helper, helper_of
+from mesos_actor.isolation.host_paths.rights import ReadRules
 
 MAX_READ_BYTES = 1 << 20
 _BUFFER_BYTES = 64 << 10

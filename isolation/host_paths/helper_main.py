@@ -21,9 +21,9 @@ from collections.abc import Callable
 from io import BufferedReader
 from typing import Any
 
-from ..inside import real_path
-from .home_states import find_home_state, find_mount
-from .rights import Hidden, Reader, ReadRules, read_if_regular
+from mesos_actor.isolation.host_paths.home_states import find_home_state, find_mount
+from mesos_actor.isolation.host_paths.rights import Hidden, Reader, ReadRules, read_if_regular
+from mesos_actor.isolation.inside import real_path
 
 MAX_FRAME_BYTES = 16 << 20
 _LENGTHS = struct.Struct("II")

@@ -18,8 +18,8 @@ import enum
 import os
 from pathlib import Path
 
-from ..mount_table import LOCAL_KINDS, Mount, read_mounts, unescape
-from .rights import NOBODY
+from mesos_actor.isolation.host_paths.rights import NOBODY
+from mesos_actor.isolation.mount_table import LOCAL_KINDS, Mount, read_mounts, unescape
 
 NO_HOME = "/nonexistent"
 """Debian Policy 9.2.3: the home of a user that has none."""

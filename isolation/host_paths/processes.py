@@ -18,8 +18,8 @@ from collections.abc import Generator
 from contextvars import ContextVar
 from typing import Any
 
-from ...runtime.own_python import own_python, with_packages
-from .rights import Reader
+from mesos_actor.isolation.host_paths.rights import Reader
+from mesos_actor.runtime.own_python import own_python, with_packages
 
 IDLE_S = 2.0
 """How long an unused helper is kept. Starting one takes longer than a short task."""
@@ -65,7 +65,10 @@ class Helper:
 
     def exchange(self, name: str, *arguments: object, limit_s: float = math.inf) -> tuple[Any, bytes]:
         """Like `call`, and also return the bytes that the method has returned."""
-        from .helper_main import pack_frame, read_frame  # most agents never need a helper
+        from mesos_actor.isolation.host_paths.helper_main import (  # most agents never need a helper
+            pack_frame,
+            read_frame,
+        )
 
         if not self.is_usable:
             raise OSError(errno.ECANCELED, "cancelled")

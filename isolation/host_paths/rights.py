@@ -11,7 +11,7 @@ from io import BufferedReader
 from pathlib import Path
 from typing import NamedTuple
 
-from ..inside import closed_after, open_through
+from mesos_actor.isolation.inside import closed_after, open_through
 
 NOBODY = 65_534
 

@@ -16,17 +16,17 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from ...protocol.errors import MesosActorError
-from ...protocol.fetching import FetchReport
-from ...protocol.ids import ContainerId, local
-from ...protocol.messages.containers import FetchState, LaunchContainer, ReportSlowStarts, SlowContainer
-from ...protocol.ports import Outlet
-from ...protocol.validation.image_reference import parse_image_reference
-from ..launcher.program import Program
-from ..pipeline.fetch import source_of
-from ..pipeline.helper_process import FetchError
-from . import accounts
-from .processes import cancelled_by, helper_of
+from mesos_actor.isolation.host_paths import accounts
+from mesos_actor.isolation.host_paths.processes import cancelled_by, helper_of
+from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.pipeline.fetch import source_of
+from mesos_actor.isolation.pipeline.helper_process import FetchError
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.fetching import FetchReport
+from mesos_actor.protocol.ids import ContainerId, local
+from mesos_actor.protocol.messages.containers import FetchState, LaunchContainer, ReportSlowStarts, SlowContainer
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.validation.image_reference import parse_image_reference
 
 SLOW_S = 3.0
 SILENT_S = 2.0

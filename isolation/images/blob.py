@@ -14,9 +14,9 @@ import msgspec
 import zstandard
 from isal import igzip, igzip_lib
 
-from ...protocol.validation.image_reference import is_digest
-from .errors import LAYER_BOUND, ImageError, ImageTooLarge
-from .tar import BLOCK_BYTES, ByteSource
+from mesos_actor.isolation.images.errors import LAYER_BOUND, ImageError, ImageTooLarge
+from mesos_actor.isolation.images.tar import BLOCK_BYTES, ByteSource
+from mesos_actor.protocol.validation.image_reference import is_digest
 
 MAX_WINDOW_BYTES = 1 << 27
 """Memory limit for zstd and xz: 128 MiB, as in the zstd command. `xz -9` needs 65 MiB."""

@@ -13,7 +13,7 @@ import os
 import stat
 from collections.abc import Callable, Iterator
 
-from ..inside import MAX_LINKS, closed_after, open_inside
+from mesos_actor.isolation.inside import MAX_LINKS, closed_after, open_inside
 
 Parts = tuple[str, ...]
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 
-from ...protocol.errors import InvalidInput
+from mesos_actor.protocol.errors import InvalidInput
 
 FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 LAYER_BOUND = "the bound for one layer"

@@ -12,11 +12,11 @@ from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from contextvars import copy_context
 from typing import NamedTuple
 
-from ...protocol.fetching import Progress
-from ..pipeline.fetch_context import current_context
-from .source import ImageSource, LayerBlob
-from .tar import ByteSource
-from .unpack import Unpacked
+from mesos_actor.isolation.images.source import ImageSource, LayerBlob
+from mesos_actor.isolation.images.tar import ByteSource
+from mesos_actor.isolation.images.unpack import Unpacked
+from mesos_actor.isolation.pipeline.fetch_context import current_context
+from mesos_actor.protocol.fetching import Progress
 
 _POLL_S = 0.1
 

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import msgspec
 
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.validation.image_reference import DEFAULT_REGISTRY, parse_image_reference
-from .errors import ImageError, from_os_error
+from mesos_actor.isolation.images.errors import ImageError, from_os_error
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.validation.image_reference import DEFAULT_REGISTRY, parse_image_reference
 
 
 class Login(msgspec.Struct, frozen=True):

@@ -24,13 +24,13 @@ from typing import TypeVar
 
 import msgspec
 
-from ...protocol.messages.values import COMMAND, Check, Command
-from ...protocol.validation.checks import MAX_CHECK_MS, MIN_INTERVAL_MS, check_error
-from ...protocol.validation.mounts import MAX_DATA_PATH_CHARS, MAX_DATA_PATHS
-from ..pipeline.command import CommandError
-from .blob import checked_digest
-from .errors import ImageError
-from .tar import MAX_ID
+from mesos_actor.isolation.images.blob import checked_digest
+from mesos_actor.isolation.images.errors import ImageError
+from mesos_actor.isolation.images.tar import MAX_ID
+from mesos_actor.isolation.pipeline.command import CommandError
+from mesos_actor.protocol.messages.values import COMMAND, Check, Command
+from mesos_actor.protocol.validation.checks import MAX_CHECK_MS, MIN_INTERVAL_MS, check_error
+from mesos_actor.protocol.validation.mounts import MAX_DATA_PATH_CHARS, MAX_DATA_PATHS
 
 MAX_JSON_BYTES = 4 << 20
 """Maximum size of a manifest, index or configuration (registries accept manifests up to 4 MiB)."""

@@ -27,31 +27,10 @@ import msgspec
 import urllib3
 from msgspec.structs import replace
 
-from ...protocol.fetching import READ_TIMEOUT_S
-from ...protocol.validation.image_reference import (
-    DEFAULT_REGISTRY,
-    ImageReference,
-    ImageSummary,
-    is_digest,
-    parse_image_reference,
-)
-from ..outlet import Connect
-from ..pipeline.fetch_context import current_context
-from ..pipeline.helper_process import TEMPORARY_STATUSES, SourceAway
-from ..urls import (
-    CheckPeer,
-    IpAddress,
-    ProxyRefusal,
-    UntrustedCertificate,
-    UrlError,
-    UrlOpener,
-    make_tls_context,
-    origin_of,
-)
-from .blob import digest_of, verified
-from .errors import ImageDenied, ImageError, from_os_error
-from .logins import Login, login_advice
-from .manifest import (
+from mesos_actor.isolation.images.blob import digest_of, verified
+from mesos_actor.isolation.images.errors import ImageDenied, ImageError, from_os_error
+from mesos_actor.isolation.images.logins import Login, login_advice
+from mesos_actor.isolation.images.manifest import (
     INDEXES,
     MANIFESTS,
     MAX_INDEX_DEPTH,
@@ -64,8 +43,29 @@ from .manifest import (
     own_platform,
     parse_document,
 )
-from .source import LayerBlob, Resolved, resolved
-from .tar import ByteSource
+from mesos_actor.isolation.images.source import LayerBlob, Resolved, resolved
+from mesos_actor.isolation.images.tar import ByteSource
+from mesos_actor.isolation.outlet import Connect
+from mesos_actor.isolation.pipeline.fetch_context import current_context
+from mesos_actor.isolation.pipeline.helper_process import TEMPORARY_STATUSES, SourceAway
+from mesos_actor.isolation.urls import (
+    CheckPeer,
+    IpAddress,
+    ProxyRefusal,
+    UntrustedCertificate,
+    UrlError,
+    UrlOpener,
+    make_tls_context,
+    origin_of,
+)
+from mesos_actor.protocol.fetching import READ_TIMEOUT_S
+from mesos_actor.protocol.validation.image_reference import (
+    DEFAULT_REGISTRY,
+    ImageReference,
+    ImageSummary,
+    is_digest,
+    parse_image_reference,
+)
 
 DOCKER_HUB = "registry-1.docker.io"
 CONNECT_TIMEOUT_S = 10.0

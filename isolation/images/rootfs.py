@@ -20,10 +20,18 @@ from pathlib import Path
 
 import msgspec
 
-from ..inside import closed_after, remove_tree
-from .directory import NotADirectory, Parts, Tree, entries_of, follow, is_whiteout, set_xattr
-from .errors import ImageError, from_os_error
-from .unpack import IMPLIED_MODE, OPAQUE_XATTRS, WHITEOUT, Unpacked
+from mesos_actor.isolation.images.directory import (
+    NotADirectory,
+    Parts,
+    Tree,
+    entries_of,
+    follow,
+    is_whiteout,
+    set_xattr,
+)
+from mesos_actor.isolation.images.errors import ImageError, from_os_error
+from mesos_actor.isolation.images.unpack import IMPLIED_MODE, OPAQUE_XATTRS, WHITEOUT, Unpacked
+from mesos_actor.isolation.inside import closed_after, remove_tree
 
 _TRUSTED, _USER = OPAQUE_XATTRS
 

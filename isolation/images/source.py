@@ -14,20 +14,20 @@ from typing import IO, Protocol
 
 import msgspec
 
-from ...protocol.validation.image_reference import (
-    DOCKER_ARCHIVE,
-    LAYOUT,
-    LAYOUT_ARCHIVE,
-    ImageReference,
-    is_digest,
-    is_named,
+from mesos_actor.isolation.host_paths.files import HostFile
+from mesos_actor.isolation.host_paths.rights import AGENTS_RULES, UNREADABLE, Reader, ReadRules, read_if_regular
+from mesos_actor.isolation.images.blob import (
+    MAGIC_BYTES,
+    Blob,
+    Layer,
+    UnpackLimits,
+    checked_digest,
+    digest_of,
+    is_compressed,
+    verified,
 )
-from ..host_paths.files import HostFile
-from ..host_paths.rights import AGENTS_RULES, UNREADABLE, Reader, ReadRules, read_if_regular
-from ..inside import INNER_LINKS, closed_after, open_inside
-from .blob import MAGIC_BYTES, Blob, Layer, UnpackLimits, checked_digest, digest_of, is_compressed, verified
-from .errors import ImageError, from_os_error
-from .manifest import (
+from mesos_actor.isolation.images.errors import ImageError, from_os_error
+from mesos_actor.isolation.images.manifest import (
     FULL_NAME,
     MAX_INDEX_DEPTH,
     MAX_JSON_BYTES,
@@ -43,7 +43,16 @@ from .manifest import (
     parse_config,
     parse_document,
 )
-from .tar import FILE, HARD_LINK, SYMLINK, ByteSource, TarReader
+from mesos_actor.isolation.images.tar import FILE, HARD_LINK, SYMLINK, ByteSource, TarReader
+from mesos_actor.isolation.inside import INNER_LINKS, closed_after, open_inside
+from mesos_actor.protocol.validation.image_reference import (
+    DOCKER_ARCHIVE,
+    LAYOUT,
+    LAYOUT_ARCHIVE,
+    ImageReference,
+    is_digest,
+    is_named,
+)
 
 MAX_NAME_LENGTH = 512
 """Of a tarball's names and links, which the agent keeps in memory. A blob's name has about 80 characters."""

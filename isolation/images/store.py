@@ -37,26 +37,26 @@ from typing import TypeVar
 
 import msgspec
 
-from ...protocol.messages.values import ContainerSpec
-from ...protocol.validation.image_reference import parse_image_reference
-from ...runtime.storage.checksummed import Unusable, seal, unseal
-from ...runtime.store import sync_directory
-from ..disk.space import space_of, sync_file_system
-from ..host_paths.rights import AGENTS_RULES, ReadRules
-from ..inside import closed_after, remove_all
-from ..pipeline.fetch_context import current_context
-from ..pipeline.helper_process import FetchError
-from ..pipeline.paths import directory_name
-from .blob import UnpackLimits, checked_digest
-from .errors import ImageError, ImageTooLarge, from_os_error
-from .layer_fetches import Claims, Destination, LayerFetches
-from .logins import Login, fingerprint
-from .manifest import ImageConfig
-from .registry import RegistryOptions, RegistrySource
-from .rootfs import RootfsPlan, StoredLayer
-from .source import ImageSource, LayerBlob, Resolved, disk_source
-from .tar import ByteSource
-from .unpack import LayerOrder, Unpack, Unpacked, checked_record_bytes, unpack_here
+from mesos_actor.isolation.disk.space import space_of, sync_file_system
+from mesos_actor.isolation.host_paths.rights import AGENTS_RULES, ReadRules
+from mesos_actor.isolation.images.blob import UnpackLimits, checked_digest
+from mesos_actor.isolation.images.errors import ImageError, ImageTooLarge, from_os_error
+from mesos_actor.isolation.images.layer_fetches import Claims, Destination, LayerFetches
+from mesos_actor.isolation.images.logins import Login, fingerprint
+from mesos_actor.isolation.images.manifest import ImageConfig
+from mesos_actor.isolation.images.registry import RegistryOptions, RegistrySource
+from mesos_actor.isolation.images.rootfs import RootfsPlan, StoredLayer
+from mesos_actor.isolation.images.source import ImageSource, LayerBlob, Resolved, disk_source
+from mesos_actor.isolation.images.tar import ByteSource
+from mesos_actor.isolation.images.unpack import LayerOrder, Unpack, Unpacked, checked_record_bytes, unpack_here
+from mesos_actor.isolation.inside import closed_after, remove_all
+from mesos_actor.isolation.pipeline.fetch_context import current_context
+from mesos_actor.isolation.pipeline.helper_process import FetchError
+from mesos_actor.isolation.pipeline.paths import directory_name
+from mesos_actor.protocol.messages.values import ContainerSpec
+from mesos_actor.protocol.validation.image_reference import parse_image_reference
+from mesos_actor.runtime.storage.checksummed import Unusable, seal, unseal
+from mesos_actor.runtime.store import sync_directory
 
 IMAGES_MAX_BYTES = 20 << 30
 """Above this total, unused images are evicted, least recently used first. (AgentSettings.images_max_bytes)"""

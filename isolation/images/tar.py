@@ -15,7 +15,7 @@ from typing import Protocol
 
 import msgspec
 
-from .errors import ImageError
+from mesos_actor.isolation.images.errors import ImageError
 
 BLOCK_BYTES = 512
 MAX_HEADER_BYTES = 1 << 20

@@ -22,12 +22,22 @@ from typing import IO
 
 import msgspec
 
-from ..inside import closed_after
-from ..pipeline.helper_process import FetchError, TooLarge, answer, order_of, run_in_helper
-from .blob import Blob, Layer, UnpackLimits
-from .directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
-from .errors import FULL_ERRNOS, LAYER_BOUND, ImageError, ImageTooLarge, from_os_error
-from .tar import BLOCK, CHARACTER, DIRECTORY, FILE, HARD_LINK, SYMLINK, ByteSource, TarEntry, TarReader
+from mesos_actor.isolation.images.blob import Blob, Layer, UnpackLimits
+from mesos_actor.isolation.images.directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
+from mesos_actor.isolation.images.errors import FULL_ERRNOS, LAYER_BOUND, ImageError, ImageTooLarge, from_os_error
+from mesos_actor.isolation.images.tar import (
+    BLOCK,
+    CHARACTER,
+    DIRECTORY,
+    FILE,
+    HARD_LINK,
+    SYMLINK,
+    ByteSource,
+    TarEntry,
+    TarReader,
+)
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.pipeline.helper_process import FetchError, TooLarge, answer, order_of, run_in_helper
 
 WHITEOUT = ".wh."
 OPAQUE = ".wh..wh..opq"
@@ -394,7 +404,9 @@ def unpack_here(blob: ByteSource, order: LayerOrder) -> Unpacked:
 
 def unpack_in_helper(blob: ByteSource, order: LayerOrder) -> Unpacked:
     """Unpack and verify the layer in a helper process. It keeps our privileges, because files have many owners."""
-    from ..pipeline.fetch_context import current_context  # the helper, which starts for each layer, does without it
+    from mesos_actor.isolation.pipeline.fetch_context import (
+        current_context,  # the helper, which starts for each layer, does without it
+    )
 
     try:
         return msgspec.convert(

@@ -16,11 +16,11 @@ from contextlib import suppress
 from pathlib import Path
 from weakref import WeakValueDictionary
 
-from ..confinement.syscalls import sync_file_system
-from ..inside import closed_after, open_inside, remove_all
-from ..pipeline.volumes import has_entries
-from .errors import ImageError
-from .rootfs import RootfsPlan, copy_rootfs, shift_owners, subtree
+from mesos_actor.isolation.confinement.syscalls import sync_file_system
+from mesos_actor.isolation.images.errors import ImageError
+from mesos_actor.isolation.images.rootfs import RootfsPlan, copy_rootfs, shift_owners, subtree
+from mesos_actor.isolation.inside import closed_after, open_inside, remove_all
+from mesos_actor.isolation.pipeline.volumes import has_entries
 
 COPYING = ".mesos-actor-copying"
 COPIED = ".mesos-actor-copied"

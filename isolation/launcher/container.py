@@ -24,12 +24,12 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from ..spawn_errors import SpawnError
-from . import process_tree as tree
-from .exit_log import records_of
-from .program import Program
-from .stopping import is_any_alive
-from .wire import LOG_NAME
+from mesos_actor.isolation.launcher import process_tree as tree
+from mesos_actor.isolation.launcher.exit_log import records_of
+from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.launcher.stopping import is_any_alive
+from mesos_actor.isolation.launcher.wire import LOG_NAME
+from mesos_actor.isolation.spawn_errors import SpawnError
 
 PIPE_BYTES = 256 << 10
 """The requested pipe capacity. It stays at 64 KiB if the kernel refuses (fs.pipe-user-pages-soft)."""

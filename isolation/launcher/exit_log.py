@@ -31,10 +31,10 @@ from typing import Any
 
 import msgpack
 
-from ...protocol.errors import StorageError
-from ...runtime.storage.high_water import MARK_BYTES, Mark, decode_mark, encode_mark
-from .process_tree import boot_id
-from .wire import MAX_FRAME_BYTES, pack
+from mesos_actor.isolation.launcher.process_tree import boot_id
+from mesos_actor.isolation.launcher.wire import MAX_FRAME_BYTES, pack
+from mesos_actor.protocol.errors import StorageError
+from mesos_actor.runtime.storage.high_water import MARK_BYTES, Mark, decode_mark, encode_mark
 
 MAGIC = b"mesos-actor exits 2\n"
 _ID_BYTES = 16

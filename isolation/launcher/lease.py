@@ -12,9 +12,9 @@ import os
 import struct
 import time
 
-from ...protocol.errors import LEASE_LOST
-from ..portable_calls import memfd_create
-from ..spawn_errors import SpawnError
+from mesos_actor.isolation.portable_calls import memfd_create
+from mesos_actor.isolation.spawn_errors import SpawnError
+from mesos_actor.protocol.errors import LEASE_LOST
 
 _FORMAT = struct.Struct("qd")
 """The lease's number, and its end on the monotonic clock."""

@@ -12,10 +12,10 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 
-from ..inside import ROOT_LINKS, open_inside
-from .lease import LEASE
-from .output_note import describe_file, write_note
-from .program import OutputFileFields
+from mesos_actor.isolation.inside import ROOT_LINKS, open_inside
+from mesos_actor.isolation.launcher.lease import LEASE
+from mesos_actor.isolation.launcher.output_note import describe_file, write_note
+from mesos_actor.isolation.launcher.program import OutputFileFields
 
 _DESCRIPTORS = {"stdout": 1, "stderr": 2}
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC

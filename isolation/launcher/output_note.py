@@ -9,7 +9,7 @@ import stat
 from collections.abc import Mapping
 from contextlib import suppress
 
-from ..inside import ROOT_LINKS, closed_after, open_inside
+from mesos_actor.isolation.inside import ROOT_LINKS, closed_after, open_inside
 
 NOTE_NAMES = {"stdout": ".stdout.direct", "stderr": ".stderr.direct"}
 """The notes' files in the sandbox."""

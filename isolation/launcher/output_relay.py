@@ -20,11 +20,11 @@ import time
 from collections.abc import Iterator
 from typing import NamedTuple, NoReturn
 
-from ..spawn_errors import step
-from .cgroup_members import write_file
-from .container import Container
-from .program import Program
-from .spawn import close_descriptors
+from mesos_actor.isolation.launcher.cgroup_members import write_file
+from mesos_actor.isolation.launcher.container import Container
+from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.launcher.spawn import close_descriptors
+from mesos_actor.isolation.spawn_errors import step
 
 CAPACITY_LINK = ".output.capacity"
 """A symbolic link in the sandbox, whose text replaces the capacity. Unlike a file, a link fits on a full disk."""

@@ -17,7 +17,7 @@ import resource
 import signal
 import time
 
-from ..portable_calls import pidfd_open, pidfd_send_signal
+from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
 
 MARKER_PREFIX = b"MESOS_CONTAINER_ID="
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")

@@ -14,11 +14,11 @@ import stat
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
-from ..inside import ROOT_LINKS, closed_after, open_inside
-from .lease import LEASE
-from .output_note import write_notes
-from .program import Program, Shortcut
-from .soft_limits import raise_soft_limits
+from mesos_actor.isolation.inside import ROOT_LINKS, closed_after, open_inside
+from mesos_actor.isolation.launcher.lease import LEASE
+from mesos_actor.isolation.launcher.output_note import write_notes
+from mesos_actor.isolation.launcher.program import Program, Shortcut
+from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits
 
 SHORTCUT_FIELDS = frozenset(
     ("argv", "env", "cwd", "chdir", "out", "err", "user", "limits", "cgroup", "confine", "team", "reuse", "max_reused")

@@ -17,10 +17,10 @@ import stat
 from collections.abc import Callable, Collection
 from typing import Any, NoReturn, TypeVar
 
-from ..spawn_errors import SpawnError, error_text, step
-from .cgroup_members import write_file
-from .lease import LEASE
-from .program import Program, Shortcut, limit_number
+from mesos_actor.isolation.launcher.cgroup_members import write_file
+from mesos_actor.isolation.launcher.lease import LEASE
+from mesos_actor.isolation.launcher.program import Program, Shortcut, limit_number
+from mesos_actor.isolation.spawn_errors import SpawnError, error_text, step
 
 RESET_SIGNALS = [
     signal.SIGPIPE,
@@ -85,9 +85,9 @@ def spawn(program: Program, stdin: int = -1, to_relay: int = -1) -> tuple[int, i
     if program.confine:
         _confinement()  # import before the fork, or every child would import it again
     if program.output_files:
-        from . import output_files  # noqa: F401 - for the child, which cannot import once it is confined
+        from mesos_actor.isolation.launcher import output_files  # noqa: F401 - for the child, which cannot import once it is confined
     if program.wrapper:
-        from . import output_note  # noqa: F401 - likewise
+        from mesos_actor.isolation.launcher import output_note  # noqa: F401 - likewise
     if program.user:
         import pwd  # noqa: F401 - once, and not in every child
 
@@ -213,7 +213,7 @@ def close_descriptors(*kept: int) -> None:
 def _confinement() -> Callable[[dict[str, Any], Callable[[], object]], _Redirect]:
     """Import the confinement function lazily, because most launchers never need it."""
     try:
-        from ..confinement.entry import enter
+        from mesos_actor.isolation.confinement.entry import enter
     except ImportError as error:
         raise SpawnError("spawn", f"confine: this launcher cannot confine a command: {error}") from None
     return enter
@@ -331,7 +331,7 @@ def _limit(program: Program) -> None:
 def _execute_shortcut(shortcut: Shortcut | None, lease: int) -> None:
     """Returns only if the task's own command must run, which meets the same error and reports it."""
     if shortcut is not None:
-        from .shortcut import prepare
+        from mesos_actor.isolation.launcher.shortcut import prepare
 
         with contextlib.suppress(OSError, ValueError), prepare(shortcut, lease) as env:
             os.execve(shortcut.argv[0], shortcut.argv, env)
@@ -378,7 +378,7 @@ def _execute_wrapper(program: Program, file: str) -> None:
 
 
 def _warn(program: Program, text: str) -> None:
-    from .output_note import add_warning
+    from mesos_actor.isolation.launcher.output_note import add_warning
 
     try:
         add_warning(program.cwd, text)
@@ -424,7 +424,7 @@ def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int)
             change_directory(program.chdir)
         file = resolve(program.argv[0], path)
         if program.output_files:
-            from .output_files import redirect
+            from mesos_actor.isolation.launcher.output_files import redirect
 
             redirect(program.output_files, program.env, redirect_stream, program.lease)
         os.umask(program.umask)

@@ -10,10 +10,10 @@ import os
 import time
 from typing import NamedTuple
 
-from ...protocol.environment import CONTAINER_ID, SANDBOX
-from .container import Container
-from .program import Program
-from .spawn import DEFAULT_PATH, spawn
+from mesos_actor.isolation.launcher.container import Container
+from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.launcher.spawn import DEFAULT_PATH, spawn
+from mesos_actor.protocol.environment import CONTAINER_ID, SANDBOX
 
 MAX_WAIT_S = 5.0
 """The stop signal waits for a hook this long, and at most half the grace period."""

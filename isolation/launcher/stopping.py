@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 
-from . import process_tree as tree
+from mesos_actor.isolation.launcher import process_tree as tree
 
 SHELLS = (b"sh", b"ash", b"bash", b"dash", b"ksh", b"zsh")
 MAX_HELPERS = 3

@@ -36,21 +36,28 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from ..memory_use import RUSAGE_BLOCK_BYTES, ChildPeaks
-from ..reuse.cache import ContainerCache
-from ..reuse.terms import EXITED, STARTED
-from ..spawn_errors import SpawnError
-from . import cgroup_members
-from . import process_tree as tree
-from .adoption import Adoption
-from .container import ENDED_WITH_LAUNCHER, NO_INPUT, Container, InputPipe, replay, signal_one
-from .exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog, LogSync
-from .output_relay import OutputRelays, await_adopted
-from .program import Program
-from .spawn import read_report, spawn
-from .stop_hooks import StopHooks, hook_of
-from .stopping import helpers_and_command, receivers
-from .wire import MAX_CONTAINERS
+from mesos_actor.isolation.launcher import cgroup_members
+from mesos_actor.isolation.launcher import process_tree as tree
+from mesos_actor.isolation.launcher.adoption import Adoption
+from mesos_actor.isolation.launcher.container import (
+    ENDED_WITH_LAUNCHER,
+    NO_INPUT,
+    Container,
+    InputPipe,
+    replay,
+    signal_one,
+)
+from mesos_actor.isolation.launcher.exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog, LogSync
+from mesos_actor.isolation.launcher.output_relay import OutputRelays, await_adopted
+from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.launcher.spawn import read_report, spawn
+from mesos_actor.isolation.launcher.stop_hooks import StopHooks, hook_of
+from mesos_actor.isolation.launcher.stopping import helpers_and_command, receivers
+from mesos_actor.isolation.launcher.wire import MAX_CONTAINERS
+from mesos_actor.isolation.memory_use import RUSAGE_BLOCK_BYTES, ChildPeaks
+from mesos_actor.isolation.reuse.cache import ContainerCache
+from mesos_actor.isolation.reuse.terms import EXITED, STARTED
+from mesos_actor.isolation.spawn_errors import SpawnError
 
 PATIENCE_S = 0.02
 """How long a launch waits for reports. Most children need less, so that few are starting at once."""

@@ -20,9 +20,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...protocol.errors import MesosActorError
-from ...protocol.validation.network import is_loopback
-from .plan import INSIDE, NetworkPlan, overlap
+from mesos_actor.isolation.network.plan import INSIDE, NetworkPlan, overlap
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.validation.network import is_loopback
 
 PROGRAMS = ("ip", "nft")
 SEARCHED_TOO = "/usr/sbin:/sbin"

@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from .commands import NetworkError, NetworkHost
+from mesos_actor.isolation.network.commands import NetworkError, NetworkHost
 
 _VERDICTS = {"accept": "accept", "drop": "drop", "reject": "drop", "return": "return"}
 _NO_CONDITIONS = {"counter", "log", "jump", "goto", *_VERDICTS}

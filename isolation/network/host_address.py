@@ -6,7 +6,7 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 
-from ...protocol.validation.network import is_loopback
+from mesos_actor.protocol.validation.network import is_loopback
 
 LOOK_UP_INTERVAL_S = 60.0
 

@@ -30,13 +30,39 @@ from pathlib import Path
 
 import msgspec
 
-from ...protocol import environment
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ContainerId, host_of
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.values import Command, ContainerSpec, PortMapping
-from ...protocol.resources import ranges
-from ...protocol.validation.network import (
+from mesos_actor.isolation.network.commands import Connection, NetworkError, NetworkHost
+from mesos_actor.isolation.network.host_address import has_address
+from mesos_actor.isolation.network.plan import (
+    BANDWIDTH,
+    EXECUTOR_PORTS,
+    FIRST,
+    GATEWAY,
+    Endpoint,
+    NetworkPlan,
+    described,
+    free_number,
+    resolver,
+)
+from mesos_actor.isolation.network.rules import no_rules, port_owners, rules
+from mesos_actor.isolation.outlet import Outlet
+from mesos_actor.isolation.pipeline.isolator import (
+    BaseIsolator,
+    Contribution,
+    IsolatorContext,
+    IsolatorError,
+    Limitation,
+    Warnings,
+)
+from mesos_actor.isolation.pipeline.paths import RESOLVER
+from mesos_actor.isolation.pipeline.records import ContainerRecords
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ContainerId, host_of
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMapping
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.validation.network import (
     BRIDGE,
     DEFAULT_SUBNET,
     is_loopback,
@@ -45,15 +71,6 @@ from ...protocol.validation.network import (
     ports_text,
     published_error,
 )
-from ..outlet import Outlet
-from ..pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError, Limitation, Warnings
-from ..pipeline.paths import RESOLVER
-from ..pipeline.records import ContainerRecords
-from ..pipeline.threads import Threads
-from .commands import Connection, NetworkError, NetworkHost
-from .host_address import has_address
-from .plan import BANDWIDTH, EXECUTOR_PORTS, FIRST, GATEWAY, Endpoint, NetworkPlan, described, free_number, resolver
-from .rules import no_rules, port_owners, rules
 
 UPSTREAM = "/run/systemd/resolve/resolv.conf"
 """Lists the upstream servers of systemd-resolved (systemd-resolved.service(8))."""

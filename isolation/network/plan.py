@@ -23,10 +23,10 @@ from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
-from ...protocol.ids import ContainerId
-from ...protocol.messages.values import PortMapping
-from ...protocol.resources.ranges import Ranges
-from ...protocol.validation.network import MAX_PORT, is_loopback
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.values import PortMapping
+from mesos_actor.protocol.resources.ranges import Ranges
+from mesos_actor.protocol.validation.network import MAX_PORT, is_loopback
 
 GATEWAY = 1
 """The bridge's host number in the subnet."""

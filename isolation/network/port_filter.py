@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.resources import ranges
-from ..cgroups.cgroup import CgroupError
-from ..devices.filter import Hook, attach_program, exit_program, instruction, load, set_register
-from ..pipeline.isolator import BaseIsolator, Contribution, IsolatorError
+from mesos_actor.isolation.cgroups.cgroup import CgroupError
+from mesos_actor.isolation.devices.filter import Hook, attach_program, exit_program, instruction, load, set_register
+from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution, IsolatorError
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.resources import ranges
 
 HOOKS = (Hook("port filter", 18, 8), Hook("port filter", 18, 9))
 """For IPv4 and IPv6."""

@@ -10,10 +10,10 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator
 
-from ...protocol.messages.values import PortMapping
-from ...protocol.resources import ranges
-from ...protocol.validation.network import EVERY_ADDRESS, MARKS, MAX_PORT, PROTOCOLS
-from .plan import GATEWAY, Endpoint, NetworkPlan
+from mesos_actor.isolation.network.plan import GATEWAY, Endpoint, NetworkPlan
+from mesos_actor.protocol.messages.values import PortMapping
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.validation.network import EVERY_ADDRESS, MARKS, MAX_PORT, PROTOCOLS
 
 SOURCE_PORTS = (32_768, 60_999)
 """The ports that teams' connections get when they leave the host: Linux's default ephemeral range. No service may have

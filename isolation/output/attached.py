@@ -9,10 +9,10 @@ from __future__ import annotations
 import contextlib
 import os
 
-from ...protocol.messages.values import OutputLimit
-from ..inside import closed_after
-from ..launcher.output_relay import CAPACITY_LINK, stored_bytes
-from .files import OutputFiles, open_sandbox
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.launcher.output_relay import CAPACITY_LINK, stored_bytes
+from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
+from mesos_actor.protocol.messages.values import OutputLimit
 
 UNLIMITED_BYTES = 1 << 62
 

@@ -25,9 +25,9 @@ from collections.abc import Iterator
 
 import msgspec
 
-from ...protocol.validation.output_limit import HEAD_BYTES, MAX_FILES, head_of
-from ..confinement.syscalls import COLLAPSE_RANGE, KEEP_SIZE, PUNCH_HOLE, fallocate
-from ..inside import closed_after, open_inside
+from mesos_actor.isolation.confinement.syscalls import COLLAPSE_RANGE, KEEP_SIZE, PUNCH_HOLE, fallocate
+from mesos_actor.isolation.inside import closed_after, open_inside
+from mesos_actor.protocol.validation.output_limit import HEAD_BYTES, MAX_FILES, head_of
 
 STREAMS = ("stdout", "stderr")
 MAX_LAYOUT_BYTES = 16 * 1024

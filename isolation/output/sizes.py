@@ -6,9 +6,9 @@ import contextlib
 import os
 import re
 
-from ..cgroups.files import read_file
-from ..inside import closed_after
-from .files import STREAMS, OutputFiles, open_sandbox
+from mesos_actor.isolation.cgroups.files import read_file
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.output.files import STREAMS, OutputFiles, open_sandbox
 
 MAX_CHILDREN = 4
 _POSITION = re.compile(rb"pos:\s*(\d+)")

@@ -23,10 +23,17 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import (
+from mesos_actor.isolation.containerizer import Containerizer
+from mesos_actor.isolation.disk.usage import LoopSchedule, Schedule
+from mesos_actor.isolation.empty_sandboxes import remove_empty
+from mesos_actor.isolation.launcher.output_relay import stored_bytes
+from mesos_actor.isolation.output.attached import AttachedReader
+from mesos_actor.isolation.output.files import STREAMS, CannotCut, OutputFiles, open_sandbox
+from mesos_actor.isolation.pipeline.paths import sandbox_of
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import (
     ForgetContainer,
     KillContainer,
     KnownSandbox,
@@ -34,19 +41,12 @@ from ...protocol.messages.containers import (
     OutputConsumed,
     RecoverContainers,
 )
-from ...protocol.messages.values import OutputLimit
-from ...protocol.ownership import LOCAL
-from ...protocol.ports import Outlet, TimerHandle
-from ...protocol.resources.bundle import Resources
-from ...protocol.senders import Sender, may_send
-from ...protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
-from ..containerizer import Containerizer
-from ..disk.usage import LoopSchedule, Schedule
-from ..empty_sandboxes import remove_empty
-from ..launcher.output_relay import stored_bytes
-from ..pipeline.paths import sandbox_of
-from .attached import AttachedReader
-from .files import STREAMS, CannotCut, OutputFiles, open_sandbox
+from mesos_actor.protocol.messages.values import OutputLimit
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ports import Outlet, TimerHandle
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
 
 FIRST_LOOK_S = 1.0
 LOOK_LEAST_S = 0.1

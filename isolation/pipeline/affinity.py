@@ -11,10 +11,10 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from ...protocol.resources.bundle import MILLI, Resources
-from ..cgroups.cpu_sets import Processor, choose, discover, numbers_of
-from ..cgroups.files import text_of
-from .container_table import Container
+from mesos_actor.isolation.cgroups.cpu_sets import Processor, choose, discover, numbers_of
+from mesos_actor.isolation.cgroups.files import text_of
+from mesos_actor.isolation.pipeline.container_table import Container
+from mesos_actor.protocol.resources.bundle import MILLI, Resources
 
 
 def choose_least_held(usable: Sequence[Processor], holders: Counter[int], count: int) -> list[int]:

@@ -17,12 +17,12 @@ from typing import IO, cast
 import msgspec
 import zstandard
 
-from ..images.blob import Blob, IsalError, decompressed
-from ..images.directory import Parts
-from ..images.errors import ImageError
-from ..images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, ByteSource, TarReader
-from .fetch_target import ArchiveOrder, FetchTarget, is_zip, relative_parts
-from .helper_process import FetchError, answer, order_of
+from mesos_actor.isolation.images.blob import Blob, IsalError, decompressed
+from mesos_actor.isolation.images.directory import Parts
+from mesos_actor.isolation.images.errors import ImageError
+from mesos_actor.isolation.images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, ByteSource, TarReader
+from mesos_actor.isolation.pipeline.fetch_target import ArchiveOrder, FetchTarget, is_zip, relative_parts
+from mesos_actor.isolation.pipeline.helper_process import FetchError, answer, order_of
 
 MAX_MEMORY_BYTES = 256 << 20
 """Data memory limit of the helper. A zip with 200,000 members needs 115 MiB, `xz -9` needs 65 MiB."""

@@ -17,17 +17,17 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ...protocol import environment, passed_variables
-from ...protocol.errors import MesosActorError
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.values import UNLIMITED, Command, RLimit
-from ...protocol.validation.rlimits import rlimits_error
-from ...runtime.own_python import add_library_path
-from ..host_paths.accounts import AccountError, Owner, last_account, own_name
-from ..host_paths.home_states import FIRST_PERSON_ID
-from ..host_paths.rights import Reader
-from ..launcher.program import UMASK
-from ..launcher.spawn import DEFAULT_PATH
+from mesos_actor.isolation.host_paths.accounts import AccountError, Owner, last_account, own_name
+from mesos_actor.isolation.host_paths.home_states import FIRST_PERSON_ID
+from mesos_actor.isolation.host_paths.rights import Reader
+from mesos_actor.isolation.launcher.program import UMASK
+from mesos_actor.isolation.launcher.spawn import DEFAULT_PATH
+from mesos_actor.protocol import environment, passed_variables
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import UNLIMITED, Command, RLimit
+from mesos_actor.protocol.validation.rlimits import rlimits_error
+from mesos_actor.runtime.own_python import add_library_path
 
 INHERITED = ("PATH", "HOME", "LANG")
 """All that a task without an image inherits from the agent, besides its library path. Others may contain secrets."""

@@ -13,9 +13,26 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.errors import MesosActorError
-from ...protocol.ids import ContainerId, OperationId
-from ...protocol.messages.containers import (
+from mesos_actor.isolation.launcher.client import LauncherClient
+from mesos_actor.isolation.launcher.output_note import has_note
+from mesos_actor.isolation.output.files import STREAMS, is_empty
+from mesos_actor.isolation.pipeline.exit_reports import (
+    NOT_KNOWN,
+    RECORD_LOST,
+    ExitReporter,
+    exit_of,
+    reading_of,
+    recovered_of,
+    with_cause,
+)
+from mesos_actor.isolation.pipeline.isolator import Isolation, Limitation
+from mesos_actor.isolation.pipeline.paths import LONG_NAME, TEMPORARY, directory_name, sandbox_of
+from mesos_actor.isolation.pipeline.peaks import NO_READING, Peaks, Reading
+from mesos_actor.isolation.pipeline.records import ExecContexts
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.ids import ContainerId, OperationId
+from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     ContainerStarted,
@@ -24,16 +41,7 @@ from ...protocol.messages.containers import (
     LaunchContainer,
     RecoverContainers,
 )
-from ...protocol.ports import Outlet
-from ..launcher.client import LauncherClient
-from ..launcher.output_note import has_note
-from ..output.files import STREAMS, is_empty
-from .exit_reports import NOT_KNOWN, RECORD_LOST, ExitReporter, exit_of, reading_of, recovered_of, with_cause
-from .isolator import Isolation, Limitation
-from .paths import LONG_NAME, TEMPORARY, directory_name, sandbox_of
-from .peaks import NO_READING, Peaks, Reading
-from .records import ExecContexts
-from .threads import Threads
+from mesos_actor.protocol.ports import Outlet
 
 MAX_STUCK = 10_000
 """Maximum containers whose failed cleanup is retried. Further ones are found again at the agent's next start."""

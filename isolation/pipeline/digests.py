@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ...protocol.errors import MesosActorError
-from ...protocol.messages.containers import FindDigest, ImageLookedUp, LaunchContainer
-from ...protocol.validation.image_reference import ImageSummary
-from ..images.errors import ImageDenied
-from .threads import Threads
+from mesos_actor.isolation.images.errors import ImageDenied
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.messages.containers import FindDigest, ImageLookedUp, LaunchContainer
+from mesos_actor.protocol.validation.image_reference import ImageSummary
 
 MAX_LOOKUPS_PER_TENANT = 32
 MAX_ERROR_CHARS = 1_000

@@ -20,9 +20,16 @@ from typing import IO, Any
 import urllib3
 from urllib3.exceptions import HTTPError, IncompleteRead, ProxyError, ReadTimeoutError
 
-from ..outlet import Connect, Outlet, connecting_from
-from ..urls import UntrustedCertificate, UrlError, UrlOpener, make_tls_context
-from .helper_process import MAX_FETCHED_BYTES, TEMPORARY_STATUSES, FetchError, SourceAway, answer, order_of
+from mesos_actor.isolation.outlet import Connect, Outlet, connecting_from
+from mesos_actor.isolation.pipeline.helper_process import (
+    MAX_FETCHED_BYTES,
+    TEMPORARY_STATUSES,
+    FetchError,
+    SourceAway,
+    answer,
+    order_of,
+)
+from mesos_actor.isolation.urls import UntrustedCertificate, UrlError, UrlOpener, make_tls_context
 
 MAX_MEMORY_BYTES = 64 << 20
 _MOST = f"{MAX_FETCHED_BYTES >> 30} GiB"

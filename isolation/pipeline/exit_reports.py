@@ -13,10 +13,12 @@ from typing import Any, TypeVar
 
 from msgspec.structs import asdict, replace
 
-from ...protocol.ids import Address, ContainerId, Principal, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.bounds import MAX_REASON_CHARS
-from ...protocol.messages.containers import (
+from mesos_actor.isolation.pipeline.isolator import Ending, Limitation
+from mesos_actor.isolation.pipeline.peaks import Reading
+from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
+from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
     FindDigest,
@@ -30,11 +32,9 @@ from ...protocol.messages.containers import (
     UpdateContainer,
     WriteFile,
 )
-from ...protocol.messages.values import Statistics
-from ...protocol.ports import Outlet
-from ...protocol.senders import Sender, may_send
-from .isolator import Ending, Limitation
-from .peaks import Reading
+from mesos_actor.protocol.messages.values import Statistics
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (

@@ -25,23 +25,30 @@ from typing import IO, NamedTuple
 from urllib.parse import unquote, urlsplit
 from weakref import WeakValueDictionary
 
-from ...protocol.container_settings import ContainerSettings
-from ...protocol.fetching import READ_TIMEOUT_S, Progress
-from ...protocol.ids import FrameworkId
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.values import Uri
-from ...protocol.resources.text import size_text
-from ...protocol.validation.uris import public_name
-from ..host_paths.files import HostFile
-from ..host_paths.processes import cancelled_by
-from ..host_paths.rights import Hidden, Reader, ReadRules
-from ..images.errors import FULL_ERRNOS
-from ..launcher.output_note import add_warning
-from ..outlet import Outlet
-from ..portable_calls import memfd_create
-from .fetch_context import current_context
-from .fetch_target import ArchiveOrder, FetchTarget, is_archive, is_zip, relative_parts, unpack_in_helper
-from .helper_process import MAX_FETCHED_BYTES, FetchError, SourceAway, run_in_helper
+from mesos_actor.isolation.host_paths.files import HostFile
+from mesos_actor.isolation.host_paths.processes import cancelled_by
+from mesos_actor.isolation.host_paths.rights import Hidden, Reader, ReadRules
+from mesos_actor.isolation.images.errors import FULL_ERRNOS
+from mesos_actor.isolation.launcher.output_note import add_warning
+from mesos_actor.isolation.outlet import Outlet
+from mesos_actor.isolation.pipeline.fetch_context import current_context
+from mesos_actor.isolation.pipeline.fetch_target import (
+    ArchiveOrder,
+    FetchTarget,
+    is_archive,
+    is_zip,
+    relative_parts,
+    unpack_in_helper,
+)
+from mesos_actor.isolation.pipeline.helper_process import MAX_FETCHED_BYTES, FetchError, SourceAway, run_in_helper
+from mesos_actor.isolation.portable_calls import memfd_create
+from mesos_actor.protocol.container_settings import ContainerSettings
+from mesos_actor.protocol.fetching import READ_TIMEOUT_S, Progress
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import Uri
+from mesos_actor.protocol.resources.text import size_text
+from mesos_actor.protocol.validation.uris import public_name
 
 MAX_ENTRIES = 128
 """Limit on cached files; each holds a descriptor."""

@@ -12,10 +12,10 @@ from collections.abc import Callable, Generator
 from contextvars import ContextVar
 from typing import TypeVar
 
-from ...protocol.backoff import Backoff
-from ...protocol.container_settings import ContainerSettings
-from ...protocol.fetching import Progress
-from .helper_process import FetchError, SourceAway
+from mesos_actor.isolation.pipeline.helper_process import FetchError, SourceAway
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.container_settings import ContainerSettings
+from mesos_actor.protocol.fetching import Progress
 
 FIRST_PAUSE_S = 0.5
 MAX_PAUSE_S = 10.0

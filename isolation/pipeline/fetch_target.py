@@ -14,9 +14,9 @@ from typing import IO
 
 import msgspec
 
-from ..images.directory import NotADirectory, Parts, Tree
-from ..images.tar import ByteSource
-from .helper_process import FetchError, run_in_helper
+from mesos_actor.isolation.images.directory import NotADirectory, Parts, Tree
+from mesos_actor.isolation.images.tar import ByteSource
+from mesos_actor.isolation.pipeline.helper_process import FetchError, run_in_helper
 
 TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst")
 ZIP_ENDINGS = (".zip",)

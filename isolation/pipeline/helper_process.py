@@ -23,9 +23,9 @@ from typing import IO, Any
 
 import msgspec
 
-from ...runtime.own_python import own_python, with_packages
-from ..images.errors import FULL_ERRNOS
-from ..images.tar import ByteSource
+from mesos_actor.isolation.images.errors import FULL_ERRNOS
+from mesos_actor.isolation.images.tar import ByteSource
+from mesos_actor.runtime.own_python import own_python, with_packages
 
 MAX_SECONDS = 1_800
 """The CPU time limit. Also the wall-clock limit, apart from the time in which a stream is still being piped in."""
@@ -176,7 +176,10 @@ def answer(
     groups) to switch to. Import all needed modules first, because that user may be unable to read them."""
     "".encode("cp437")  # preload the codec for zip file names
     os.nice(niceness)
-    from ..confinement.syscalls import PR_SET_PDEATHSIG, prctl  # clients import this module, also without Linux
+    from mesos_actor.isolation.confinement.syscalls import (  # clients import this module, also without Linux
+        PR_SET_PDEATHSIG,
+        prctl,
+    )
 
     for kind, most in (
         (resource.RLIMIT_CORE, 0),

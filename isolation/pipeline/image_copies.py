@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ...protocol.ids import FrameworkId, local
-from ...protocol.messages.containers import ReportCondition
-from ...protocol.ports import Outlet, TimerHandle
+from mesos_actor.protocol.ids import FrameworkId, local
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.ports import Outlet, TimerHandle
 
 CONDITION = "image-copies"
 SHOWN_US = 3_600_000_000

@@ -7,8 +7,8 @@ it can. The launcher and its children ask launcher/lease.py.
 
 from __future__ import annotations
 
-from ...protocol.errors import LEASE_LOST
-from ...protocol.messages.containers import LaunchContainer, Lease
+from mesos_actor.protocol.errors import LEASE_LOST
+from mesos_actor.protocol.messages.containers import LaunchContainer, Lease
 
 
 class Leases:

@@ -12,9 +12,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ..host_paths.accounts import Owner
-from ..launcher.cgroup_members import CGROUP_MOUNT, UNSHARE_CAPABILITY
-from .isolator import Contribution
+from mesos_actor.isolation.host_paths.accounts import Owner
+from mesos_actor.isolation.launcher.cgroup_members import CGROUP_MOUNT, UNSHARE_CAPABILITY
+from mesos_actor.isolation.pipeline.isolator import Contribution
 
 PASSWD = "/etc/passwd"
 _ALL_CAPABILITIES = (1 << 63) - 1

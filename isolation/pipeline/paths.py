@@ -9,8 +9,8 @@ import os
 import struct
 from pathlib import Path
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import ContainerId, FrameworkId
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import ContainerId, FrameworkId
 
 _NAME_MAX_BYTES = 255
 _DIGEST_CHARACTERS = 16

@@ -15,11 +15,11 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import ContainerExited, Usage
-from ...protocol.messages.values import Statistics
-from ..memory_use import CgroupMemory
-from .records import ContainerRecords
+from mesos_actor.isolation.memory_use import CgroupMemory
+from mesos_actor.isolation.pipeline.records import ContainerRecords
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import ContainerExited, Usage
+from mesos_actor.protocol.messages.values import Statistics
 
 MAPPING_STEP_BYTES = 32 << 20
 """A process that has mapped this much more since the last sample is taken to be going through a data set."""

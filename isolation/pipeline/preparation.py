@@ -19,23 +19,16 @@ from pathlib import Path
 
 import msgspec
 
-from ...protocol.environment import HOME_QUOTA_BYTES
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.values import Command, ContainerSpec
-from ...protocol.validation.network import BRIDGE
-from ..disk.homes import Homes
-from ..host_paths.accounts import Owner
-from ..host_paths.home_states import NO_HOME, HomeState
-from ..host_paths.processes import cancelled_by
-from ..host_paths.slow_starts import paths_of_launch
-from ..images.errors import FULL_ERRNOS
-from ..launcher.output_note import add_warning
-from ..launcher.program import Program
-from ..output.attached import capacity_bytes
-from ..privacy.plan import with_privacy
-from .command import (
+from mesos_actor.isolation.disk.homes import Homes
+from mesos_actor.isolation.host_paths.accounts import Owner
+from mesos_actor.isolation.host_paths.home_states import NO_HOME, HomeState
+from mesos_actor.isolation.host_paths.processes import cancelled_by
+from mesos_actor.isolation.host_paths.slow_starts import paths_of_launch
+from mesos_actor.isolation.images.errors import FULL_ERRNOS
+from mesos_actor.isolation.launcher.output_note import add_warning
+from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.output.attached import capacity_bytes
+from mesos_actor.isolation.pipeline.command import (
     CommandError,
     argv_of,
     check_personal_account,
@@ -46,14 +39,21 @@ from .command import (
     owner_of,
     umask_of,
 )
-from .fetch import Sources, fetch, write_carried
-from .fetch_context import FetchContext
-from .helper_process import FetchError
-from .isolator import Contribution, Isolation, IsolatorError, context_of
-from .own_view import AccountFiles, has_own_mounts_on_host, with_own_cgroup
-from .paths import make_sandbox, sandbox_of
-from .records import ExecContexts
-from .volumes import link_volumes, make_group_volumes, prepare_checkpoint
+from mesos_actor.isolation.pipeline.fetch import Sources, fetch, write_carried
+from mesos_actor.isolation.pipeline.fetch_context import FetchContext
+from mesos_actor.isolation.pipeline.helper_process import FetchError
+from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError, context_of
+from mesos_actor.isolation.pipeline.own_view import AccountFiles, has_own_mounts_on_host, with_own_cgroup
+from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
+from mesos_actor.isolation.pipeline.records import ExecContexts
+from mesos_actor.isolation.pipeline.volumes import link_volumes, make_group_volumes, prepare_checkpoint
+from mesos_actor.isolation.privacy.plan import with_privacy
+from mesos_actor.protocol.environment import HOME_QUOTA_BYTES
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import Command, ContainerSpec
+from mesos_actor.protocol.validation.network import BRIDGE
 
 MAX_QUICK_FILES = 4
 MAX_QUICK_FILE_BYTES = 64 << 10

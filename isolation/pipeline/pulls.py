@@ -10,16 +10,16 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
-from ...protocol.errors import MesosActorError
-from ...protocol.fetching import FetchReport
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import FetchState, FindDigest, ImageLookedUp, LaunchContainer
-from ...protocol.ports import Outlet
-from ..host_paths.processes import cancelled_by
-from .digests import MAX_ERROR_CHARS
-from .fetch_context import FetchContext
-from .isolator import IsolatorError
-from .threads import Threads
+from mesos_actor.isolation.host_paths.processes import cancelled_by
+from mesos_actor.isolation.pipeline.digests import MAX_ERROR_CHARS
+from mesos_actor.isolation.pipeline.fetch_context import FetchContext
+from mesos_actor.isolation.pipeline.isolator import IsolatorError
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.fetching import FetchReport
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import FetchState, FindDigest, ImageLookedUp, LaunchContainer
+from mesos_actor.protocol.ports import Outlet
 
 PULLS_PER_TENANT = 8
 """At a time. Further pulls wait for their turn."""

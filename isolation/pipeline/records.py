@@ -21,12 +21,12 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from ...protocol.errors import InvalidInput, StorageError
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import ImageFacts
-from ...runtime.file_names import naming
-from ...runtime.storage.checksummed import Unusable, seal, unseal
-from .paths import directory_name
+from mesos_actor.isolation.pipeline.paths import directory_name
+from mesos_actor.protocol.errors import InvalidInput, StorageError
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import ImageFacts
+from mesos_actor.runtime.file_names import naming
+from mesos_actor.runtime.storage.checksummed import Unusable, seal, unseal
 
 _CONTEXT_MAGIC = b"mactexe\n"
 _CONTEXT_VERSION = 1

@@ -10,20 +10,20 @@ from pathlib import Path
 
 import msgspec
 
-from ...protocol.errors import MesosActorError
-from ...protocol.ids import Address, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.bounds import MAX_CARRIED_BYTES
-from ...protocol.messages.containers import LaunchContainer, RenderTemplates, TemplatesRendered
-from ...protocol.ports import BasePort
-from ...protocol.senders import Sender, may_send
-from ..portable_calls import memfd_create
-from .command import owner_of
-from .fetch_target import FetchTarget, relative_parts
-from .helper_process import FetchError, run_in_helper
-from .paths import sandbox_of
-from .threads import Threads
-from .volumes import sandbox_owner
+from mesos_actor.isolation.pipeline.command import owner_of
+from mesos_actor.isolation.pipeline.fetch_target import FetchTarget, relative_parts
+from mesos_actor.isolation.pipeline.helper_process import FetchError, run_in_helper
+from mesos_actor.isolation.pipeline.paths import sandbox_of
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.isolation.pipeline.volumes import sandbox_owner
+from mesos_actor.isolation.portable_calls import memfd_create
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES
+from mesos_actor.protocol.messages.containers import LaunchContainer, RenderTemplates, TemplatesRendered
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: dict[type[Message], Sender] = {RenderTemplates: Sender.PORT}
 MAX_WAIT_S = 30

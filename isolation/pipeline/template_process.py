@@ -12,7 +12,7 @@ from typing import IO, Any
 import jinja2.debug  # Jinja imports it at the first error, when no file can be opened
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
-from .helper_process import FetchError, answer, order_of
+from mesos_actor.isolation.pipeline.helper_process import FetchError, answer, order_of
 
 NAMES = ("port", "host", "copy", "service", "env")
 """What a template sees."""

@@ -9,12 +9,19 @@ from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 from typing import NamedTuple
 
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import ContainerUsage, MeasureContainers, Usage
-from ..launcher.process_tree import Stat, all_pids, descendants_of, live_thread_of, marker_of, stat_of
-from ..memory_use import read_process_memory, read_share_bytes
-from .peaks import Peaks, Reading, Sample
-from .threads import Threads
+from mesos_actor.isolation.launcher.process_tree import (
+    Stat,
+    all_pids,
+    descendants_of,
+    live_thread_of,
+    marker_of,
+    stat_of,
+)
+from mesos_actor.isolation.memory_use import read_process_memory, read_share_bytes
+from mesos_actor.isolation.pipeline.peaks import Peaks, Reading, Sample
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import ContainerUsage, MeasureContainers, Usage
 
 MAX_PROCESSES = 20_000
 """Maximum processes measured of one container. Beyond this, usage is underreported."""

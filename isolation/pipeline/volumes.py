@@ -11,16 +11,16 @@ import os
 from pathlib import Path
 from urllib.parse import quote
 
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.checkpoints import ROLE as CHECKPOINTS
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.operations import BoundVolume, VolumeDirectory
-from ...protocol.messages.values import GroupVolume
-from ..checkpoint_links import CheckpointLink, write_link
-from ..inside import open_inside
-from ..launcher.output_note import add_warning
-from .command import host_identity
-from .paths import directory_name
+from mesos_actor.isolation.checkpoint_links import CheckpointLink, write_link
+from mesos_actor.isolation.inside import open_inside
+from mesos_actor.isolation.launcher.output_note import add_warning
+from mesos_actor.isolation.pipeline.command import host_identity
+from mesos_actor.isolation.pipeline.paths import directory_name
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.checkpoints import ROLE as CHECKPOINTS
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
+from mesos_actor.protocol.messages.values import GroupVolume
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 

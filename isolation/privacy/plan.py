@@ -17,21 +17,20 @@ from typing import Any
 from msgspec.structs import replace
 
 import mesos_actor
-
-from ...protocol import environment
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.validation import capabilities
-from ..cgroups.tree import tree_of
-from ..confinement.user_namespace import mirror_mapping
-from ..host_paths.processes import helper_of
-from ..host_paths.rights import MEMORY_DIRECTORY, Hidden, Reader
-from ..inside import real_path
-from ..pipeline import volumes
-from ..pipeline.command import directory_of
-from ..pipeline.isolator import Contribution
-from ..pipeline.paths import RESOLVER, TEMPORARY, directory_name
-from .probe import can_mirror_ids
-from .secret_files import SecretFiles
+from mesos_actor.isolation.cgroups.tree import tree_of
+from mesos_actor.isolation.confinement.user_namespace import mirror_mapping
+from mesos_actor.isolation.host_paths.processes import helper_of
+from mesos_actor.isolation.host_paths.rights import MEMORY_DIRECTORY, Hidden, Reader
+from mesos_actor.isolation.inside import real_path
+from mesos_actor.isolation.pipeline import volumes
+from mesos_actor.isolation.pipeline.command import directory_of
+from mesos_actor.isolation.pipeline.isolator import Contribution
+from mesos_actor.isolation.pipeline.paths import RESOLVER, TEMPORARY, directory_name
+from mesos_actor.isolation.privacy.probe import can_mirror_ids
+from mesos_actor.isolation.privacy.secret_files import SecretFiles
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.validation import capabilities
 
 _EMPTY_MOUNT_POINTS = ("/proc/sys/fs/binfmt_misc", "/proc/fs/nfsd")
 _DEVICE_DIRECTORIES = ("/dev", "/dev/mapper")

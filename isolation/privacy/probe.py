@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from ...runtime.own_python import own_python, with_packages
+from mesos_actor.runtime.own_python import own_python, with_packages
 
 TIMEOUT_S = 10.0
 
@@ -38,8 +38,8 @@ def _run_trial(function: str, *arguments: str) -> str:
 
 def try_mirroring() -> None:
     """Create a user namespace as for a team's task, and print what fails."""
-    from ..confinement import user_namespace
-    from ..spawn_errors import SpawnError
+    from mesos_actor.isolation.confinement import user_namespace
+    from mesos_actor.isolation.spawn_errors import SpawnError
 
     try:
         user_namespace.create(user_namespace.mirror_mapping(0))
@@ -49,8 +49,8 @@ def try_mirroring() -> None:
 
 def try_hiding() -> None:
     """Take the steps of a private launch (plan.py) for the directory in `sys.argv[1]`, and print what fails."""
-    from ..confinement import entry
-    from ..spawn_errors import SpawnError
+    from mesos_actor.isolation.confinement import entry
+    from mesos_actor.isolation.spawn_errors import SpawnError
 
     found = Path(sys.argv[1]).stat()
     user_id = os.geteuid()

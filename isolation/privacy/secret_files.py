@@ -17,20 +17,20 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ContainerId, Principal
-from ...protocol.messages.access import MAX_SECRET_BYTES, SecretValue
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import ForgetContainer, LaunchContainer, RecoverContainers
-from ...protocol.ownership import LOCAL
-from ...protocol.ports import Outlet
-from ..confinement.id_mapping import NOBODY
-from ..containerizer import Containerizer
-from ..host_paths.rights import MEMORY_DIRECTORY
-from ..inside import closed_after, open_inside, remove_all
-from ..pipeline.paths import directory_name
-from ..pipeline.records import ExecContexts
-from .probe import hiding_error
+from mesos_actor.isolation.confinement.id_mapping import NOBODY
+from mesos_actor.isolation.containerizer import Containerizer
+from mesos_actor.isolation.host_paths.rights import MEMORY_DIRECTORY
+from mesos_actor.isolation.inside import closed_after, open_inside, remove_all
+from mesos_actor.isolation.pipeline.paths import directory_name
+from mesos_actor.isolation.pipeline.records import ExecContexts
+from mesos_actor.isolation.privacy.probe import hiding_error
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ContainerId, Principal
+from mesos_actor.protocol.messages.access import MAX_SECRET_BYTES, SecretValue
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ForgetContainer, LaunchContainer, RecoverContainers
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ports import Outlet
 
 _LOCK = threading.Lock()
 _FOR_ALL_USERS = "files"

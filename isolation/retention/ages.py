@@ -21,9 +21,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...protocol.ids import ContainerId
-from ..curve_files import CurveFiles
-from ..pipeline.paths import sandboxes_of
+from mesos_actor.isolation.curve_files import CurveFiles
+from mesos_actor.isolation.pipeline.paths import sandboxes_of
+from mesos_actor.protocol.ids import ContainerId
 
 MAX_REMEMBERED = 50_000
 """Limit on the sandboxes that a scan remembers, at about 250 bytes each."""

@@ -14,18 +14,18 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import ContainerId, FrameworkId
-from ...protocol.messages.containers import CollectGarbage, GarbageCollected, MakeRoom, RoomMade
-from ...protocol.retention import HEADROOM_MIN_AGE_S, HEADROOM_SHARE, Action, decide_what_goes, wanted_room
-from ..checkpoint_links import remove_link
-from ..curve_files import CurveFiles
-from ..disk.space import space_of
-from ..disk.usage import DiskUsage, DiskWalk
-from ..inside import remove_tree
-from ..pipeline.paths import directory_name, sandbox_of, sandboxes_of
-from .ages import SandboxAges
-from .removals import Removals
+from mesos_actor.isolation.checkpoint_links import remove_link
+from mesos_actor.isolation.curve_files import CurveFiles
+from mesos_actor.isolation.disk.space import space_of
+from mesos_actor.isolation.disk.usage import DiskUsage, DiskWalk
+from mesos_actor.isolation.inside import remove_tree
+from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of, sandboxes_of
+from mesos_actor.isolation.retention.ages import SandboxAges
+from mesos_actor.isolation.retention.removals import Removals
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import ContainerId, FrameworkId
+from mesos_actor.protocol.messages.containers import CollectGarbage, GarbageCollected, MakeRoom, RoomMade
+from mesos_actor.protocol.retention import HEADROOM_MIN_AGE_S, HEADROOM_SHARE, Action, decide_what_goes, wanted_room
 
 MAX_DELETIONS = 10_000
 """Maximum sandboxes deleted per CollectGarbage; the next request continues."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import Removal
-from .tombstones import TombstoneFiles
+from mesos_actor.isolation.retention.tombstones import TombstoneFiles
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import Removal
 
 MAX_UNSAVED = 100_000
 """Limit on the removals that wait for room on the disk. Readers of further ones are told no time and no cause."""

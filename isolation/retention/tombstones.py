@@ -12,8 +12,8 @@ import struct
 from collections.abc import Iterable
 from pathlib import Path
 
-from ..disk.sync import sync_tree
-from ..inside import closed_after
+from mesos_actor.isolation.disk.sync import sync_tree
+from mesos_actor.isolation.inside import closed_after
 
 BUCKETS = 64
 MAX_BUCKET_BYTES = 512 << 10

@@ -12,10 +12,18 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
-from ..launcher.container import Container
-from ..launcher.process_tree import boot_ticks
-from ..launcher.program import Program
-from .terms import EXITED, MAX_REQUEST_BYTES, REFUSED, has_pid_namespace, key_of, pack_request, unpack
+from mesos_actor.isolation.launcher.container import Container
+from mesos_actor.isolation.launcher.process_tree import boot_ticks
+from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.reuse.terms import (
+    EXITED,
+    MAX_REQUEST_BYTES,
+    REFUSED,
+    has_pid_namespace,
+    key_of,
+    pack_request,
+    unpack,
+)
 
 SHORT_S = 1.0
 """A task is short if it ends within this time. A container waits as long for the next one."""
@@ -89,7 +97,7 @@ class ContainerCache:
 
         from pathlib import Path
 
-        from ..inside import remove_all
+        from mesos_actor.isolation.inside import remove_all
 
         try:
             remove_all(Path(directory))
@@ -130,7 +138,7 @@ class ContainerCache:
             return None
         self._credits[key] = credit - PRICE
 
-        from . import forking, keeper, runner  # most launchers never need them
+        from mesos_actor.isolation.reuse import forking, keeper, runner  # most launchers never need them
 
         link, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         link.settimeout(0)

@@ -16,10 +16,10 @@ import struct
 from collections.abc import Callable
 from typing import NoReturn
 
-from ..confinement import syscalls as linux_calls
-from ..confinement import wait_loops
-from ..confinement.namespaces import PidNamespace
-from ..launcher.program import Program
+from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.confinement import wait_loops
+from mesos_actor.isolation.confinement.namespaces import PidNamespace
+from mesos_actor.isolation.launcher.program import Program
 
 
 class Init(PidNamespace):

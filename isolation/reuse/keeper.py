@@ -10,17 +10,17 @@ import errno
 import os
 import socket
 
-from ..confinement import syscalls as linux_calls
-from ..confinement.namespaces import close_from
-from ..inside import closed_after
-from ..launcher import cgroup_members
-from ..launcher.process_tree import children_of
-from ..launcher.program import Program
-from ..launcher.spawn import OUTPUT_FLAGS, enter_cgroup, identity_of
-from ..spawn_errors import SpawnError
-from .forking import refusing
-from .task_mounts import ImageMounts, PrivateMounts, TaskMounts
-from .terms import MAX_REQUEST_BYTES, has_mount_namespace, has_pid_namespace, unpack_request
+from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.confinement.namespaces import close_from
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.launcher import cgroup_members
+from mesos_actor.isolation.launcher.process_tree import children_of
+from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.launcher.spawn import OUTPUT_FLAGS, enter_cgroup, identity_of
+from mesos_actor.isolation.reuse.forking import refusing
+from mesos_actor.isolation.reuse.task_mounts import ImageMounts, PrivateMounts, TaskMounts
+from mesos_actor.isolation.reuse.terms import MAX_REQUEST_BYTES, has_mount_namespace, has_pid_namespace, unpack_request
+from mesos_actor.isolation.spawn_errors import SpawnError
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
 

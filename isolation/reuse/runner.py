@@ -9,20 +9,20 @@ import os
 import signal
 import socket
 
-from ..confinement import entry
-from ..confinement import syscalls as linux_calls
-from ..confinement.namespaces import close_all_but
-from ..launcher import shortcut, spawn
-from ..launcher.cgroup_members import UNSHARE_CAPABILITY
-from ..launcher.output_files import redirect
-from ..launcher.program import UMASK, Program
-from ..launcher.wire import pack
-from ..memory_use import RUSAGE_BLOCK_BYTES
-from ..portable_calls import spawn_in_session
-from . import shared_view
-from .forking import end_with_parent, refusing
-from .init import Init
-from .terms import (
+from mesos_actor.isolation.confinement import entry
+from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.confinement.namespaces import close_all_but
+from mesos_actor.isolation.launcher import shortcut, spawn
+from mesos_actor.isolation.launcher.cgroup_members import UNSHARE_CAPABILITY
+from mesos_actor.isolation.launcher.output_files import redirect
+from mesos_actor.isolation.launcher.program import UMASK, Program
+from mesos_actor.isolation.launcher.wire import pack
+from mesos_actor.isolation.memory_use import RUSAGE_BLOCK_BYTES
+from mesos_actor.isolation.portable_calls import spawn_in_session
+from mesos_actor.isolation.reuse import shared_view
+from mesos_actor.isolation.reuse.forking import end_with_parent, refusing
+from mesos_actor.isolation.reuse.init import Init
+from mesos_actor.isolation.reuse.terms import (
     EXITED,
     MAX_REQUEST_BYTES,
     RUNNER_NAME,
@@ -31,7 +31,7 @@ from .terms import (
     has_pid_namespace,
     unpack_request,
 )
-from .traces import Traces
+from mesos_actor.isolation.reuse.traces import Traces
 
 _RUSAGE_WORDS = 18
 _WITHOUT_REAPING = os.WEXITED | os.WNOWAIT

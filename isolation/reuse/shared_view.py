@@ -6,13 +6,13 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from ..confinement import entry
-from ..confinement import syscalls as linux_calls
-from ..launcher import spawn
-from ..launcher.cgroup_members import CGROUP_MOUNT, UNSHARE_CAPABILITY
-from ..launcher.program import Program
-from .init import Init
-from .terms import own_paths, shared_volumes
+from mesos_actor.isolation.confinement import entry
+from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.launcher import spawn
+from mesos_actor.isolation.launcher.cgroup_members import CGROUP_MOUNT, UNSHARE_CAPABILITY
+from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.reuse.init import Init
+from mesos_actor.isolation.reuse.terms import own_paths, shared_volumes
 
 
 def enter(first: Program, parked: str, init: Init | None) -> None:

@@ -10,15 +10,15 @@ from __future__ import annotations
 import os
 import time
 
-from ..confinement import mounts
-from ..confinement import syscalls as linux_calls
-from ..confinement.syscalls import CLONE_NEWNS, MOUNT_ATTR_NODEV, MOUNT_ATTR_RDONLY
-from ..inside import ROOT_LINKS, open_inside
-from ..launcher.cgroup_members import CGROUP_MOUNT
-from ..launcher.program import Program
-from ..privacy import hiding
-from ..spawn_errors import SpawnError
-from .terms import own_paths
+from mesos_actor.isolation.confinement import mounts
+from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.confinement.syscalls import CLONE_NEWNS, MOUNT_ATTR_NODEV, MOUNT_ATTR_RDONLY
+from mesos_actor.isolation.inside import ROOT_LINKS, open_inside
+from mesos_actor.isolation.launcher.cgroup_members import CGROUP_MOUNT
+from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.privacy import hiding
+from mesos_actor.isolation.reuse.terms import own_paths
+from mesos_actor.isolation.spawn_errors import SpawnError
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
 _OF_CGROUP = MOUNT_ATTR_RDONLY | MOUNT_ATTR_NODEV | linux_calls.MOUNT_ATTR_NOSUID | linux_calls.MOUNT_ATTR_NOEXEC

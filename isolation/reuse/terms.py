@@ -9,10 +9,10 @@ from typing import Any
 
 import msgpack
 
-from ..launcher import process_tree as tree
-from ..launcher.cgroup_members import CGROUP_MOUNT
-from ..launcher.program import SUPERVISION_FIELDS, Program, decode_program, encode_program
-from ..launcher.wire import pack
+from mesos_actor.isolation.launcher import process_tree as tree
+from mesos_actor.isolation.launcher.cgroup_members import CGROUP_MOUNT
+from mesos_actor.isolation.launcher.program import SUPERVISION_FIELDS, Program, decode_program, encode_program
+from mesos_actor.isolation.launcher.wire import pack
 
 STARTED = "started"
 """With the pid of the task's main process."""

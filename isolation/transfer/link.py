@@ -20,19 +20,19 @@ from typing import Any, NamedTuple
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.flow import MAX_WINDOW_BYTES, Download, Flow
-from ...protocol.messages.operations import RunTransfer, TransferReport
-from ...protocol.resources.bundle import MIB
-from ...transport.lane import LaneDialer, LaneListener
-from ...transport.routing.routes import Routes
-from ..confinement.id_ranges import IdRanges
-from ..disk.fullness import lacking
-from ..disk.space import space_of, sync_file_system
-from .owners import Owners, describe_accounts
-from .reading import read_volume, survey_volumes
-from .records import CHUNK_BYTES, Data, Record, Survey, digested_parts
-from .writing import VolumeWriter
+from mesos_actor.isolation.confinement.id_ranges import IdRanges
+from mesos_actor.isolation.disk.fullness import lacking
+from mesos_actor.isolation.disk.space import space_of, sync_file_system
+from mesos_actor.isolation.transfer.owners import Owners, describe_accounts
+from mesos_actor.isolation.transfer.reading import read_volume, survey_volumes
+from mesos_actor.isolation.transfer.records import CHUNK_BYTES, Data, Record, Survey, digested_parts
+from mesos_actor.isolation.transfer.writing import VolumeWriter
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.flow import MAX_WINDOW_BYTES, Download, Flow
+from mesos_actor.protocol.messages.operations import RunTransfer, TransferReport
+from mesos_actor.protocol.resources.bundle import MIB
+from mesos_actor.transport.lane import LaneDialer, LaneListener
+from mesos_actor.transport.routing.routes import Routes
 
 WINDOW = MAX_WINDOW_BYTES // CHUNK_BYTES
 MAX_FRAME_BYTES = 4 * CHUNK_BYTES

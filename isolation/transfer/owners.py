@@ -8,10 +8,10 @@ import os
 import struct
 from collections.abc import Iterator, Sequence
 
-from ...protocol.errors import InvalidInput
-from ..confinement.id_ranges import FIRST_ID, RANGE_SIZE, IdRanges
-from ..pipeline.command import CommandError, owner_of
-from .records import Survey, UnixAccount
+from mesos_actor.isolation.confinement.id_ranges import FIRST_ID, RANGE_SIZE, IdRanges
+from mesos_actor.isolation.pipeline.command import CommandError, owner_of
+from mesos_actor.isolation.transfer.records import Survey, UnixAccount
+from mesos_actor.protocol.errors import InvalidInput
 
 # include/uapi/linux/posix_acl_xattr.h and posix_acl.h
 _ACL_HEADER_BYTES = 4

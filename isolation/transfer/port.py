@@ -9,16 +9,16 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ...protocol.ids import Address, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.operations import EndTransfer, RunTransfer, TransferReport
-from ...protocol.ports import BasePort
-from ...protocol.senders import Sender, may_send
-from ...transport.routing.routes import Routes, split
-from ..pipeline.volumes import directory_of
+from mesos_actor.isolation.pipeline.volumes import directory_of
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.operations import EndTransfer, RunTransfer, TransferReport
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.transport.routing.routes import Routes, split
 
 if TYPE_CHECKING:
-    from .link import Side
+    from mesos_actor.isolation.transfer.link import Side
 
 ACCEPTS: Mapping[type[Message], Sender] = {RunTransfer: Sender.PORT, EndTransfer: Sender.PORT}
 HUNG_S = 600
@@ -63,8 +63,8 @@ class TransfersPort(BasePort):
 
     def _begin(self, order: RunTransfer) -> Side:
         # Most agents never move a volume.
-        from ..confinement.id_ranges import IdRanges
-        from .link import Side, Surroundings, receive, send
+        from mesos_actor.isolation.confinement.id_ranges import IdRanges
+        from mesos_actor.isolation.transfer.link import Side, Surroundings, receive, send
 
         host, _ = split(self._outlet.node)
         ranges = IdRanges(self._work_dir / "id_ranges")

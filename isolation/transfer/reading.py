@@ -10,9 +10,19 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from ...protocol.errors import InvalidInput
-from ..inside import closed_after
-from .records import CHUNK_BYTES, MAX_DEPTH, MAX_PATH_BYTES, Begin, Data, Finish, HardLink, Record, Survey
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.transfer.records import (
+    CHUNK_BYTES,
+    MAX_DEPTH,
+    MAX_PATH_BYTES,
+    Begin,
+    Data,
+    Finish,
+    HardLink,
+    Record,
+    Survey,
+)
+from mesos_actor.protocol.errors import InvalidInput
 
 MAX_LINK_TABLE_BYTES = 128 << 20
 LINK_ENTRY_BYTES = 250

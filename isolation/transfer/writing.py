@@ -14,10 +14,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from ...protocol.errors import InvalidInput
-from ..inside import closed_after, open_inside
-from .owners import Owners
-from .records import MAX_DEPTH, Begin, Data, Finish, HardLink, Record, digested_parts
+from mesos_actor.isolation.inside import closed_after, open_inside
+from mesos_actor.isolation.transfer.owners import Owners
+from mesos_actor.isolation.transfer.records import MAX_DEPTH, Begin, Data, Finish, HardLink, Record, digested_parts
+from mesos_actor.protocol.errors import InvalidInput
 
 _SAFELY = os.O_NOFOLLOW | os.O_CLOEXEC
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | _SAFELY

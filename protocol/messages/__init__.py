@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from .base import Message, Record, Value
+from mesos_actor.protocol.messages.base import Message, Record, Value
 
 __all__ = ["MESSAGES", "RECORDS", "Message", "Record", "Value", "message_class"]
 
@@ -38,7 +38,7 @@ def __getattr__(name: str) -> Any:
             with suppress(KeyError):
                 return message_class(name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from . import (
+    from mesos_actor.protocol.messages import (
         access,
         agents,
         checkpoints,

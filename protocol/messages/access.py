@@ -4,10 +4,10 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from ..ids import OperationId, Principal, Role
-from .base import Message, Value
-from .bounds import Few, Id, Many, Text
-from .quotas import Quota, TimeLimit
+from mesos_actor.protocol.ids import OperationId, Principal, Role
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import Few, Id, Many, Text
+from mesos_actor.protocol.messages.quotas import Quota, TimeLimit
 
 # -- secrets: values that tasks get as files, and that specs name without holding them ---------------------------------
 

@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from ..ids import (
+from mesos_actor.protocol.ids import (
     AgentId,
     ClusterId,
     ContainerId,
@@ -19,16 +19,24 @@ from ..ids import (
     Term,
     UpdateId,
 )
-from ..releases import FIRST_ROLLING
-from ..resources.bundle import Resources
-from .access import AccessTable, HttpSecret, PublishedKeys, SecretValue
-from .base import Message, Value
-from .bounds import All, Data, Few, Id, Indexes, Many, Text
-from .containers import FetchState
-from .history import LaunchOrigin
-from .operations import ResourceState
-from .raft import Timings
-from .values import AgentInfo, Condition, ContainerSpec, ExecutorInfo, FrameworkInfo, Task, TaskReport
+from mesos_actor.protocol.messages.access import AccessTable, HttpSecret, PublishedKeys, SecretValue
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import All, Data, Few, Id, Indexes, Many, Text
+from mesos_actor.protocol.messages.containers import FetchState
+from mesos_actor.protocol.messages.history import LaunchOrigin
+from mesos_actor.protocol.messages.operations import ResourceState
+from mesos_actor.protocol.messages.raft import Timings
+from mesos_actor.protocol.messages.values import (
+    AgentInfo,
+    Condition,
+    ContainerSpec,
+    ExecutorInfo,
+    FrameworkInfo,
+    Task,
+    TaskReport,
+)
+from mesos_actor.protocol.releases import FIRST_ROLLING
+from mesos_actor.protocol.resources.bundle import Resources
 
 # -- agent to master ------------------------------------------------------------------------------------------------
 

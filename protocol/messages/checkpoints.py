@@ -2,11 +2,11 @@
 
 import hashlib
 
-from ..ids import AgentId, FrameworkId, Principal, TaskId, Term
-from .base import Message, Record, Value
-from .bounds import Few, Id, Many, Text
-from .operations import TransferReport, VolumeDirectory
-from .values.commands import Checkpoint
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Principal, TaskId, Term
+from mesos_actor.protocol.messages.base import Message, Record, Value
+from mesos_actor.protocol.messages.bounds import Few, Id, Many, Text
+from mesos_actor.protocol.messages.operations import TransferReport, VolumeDirectory
+from mesos_actor.protocol.messages.values.commands import Checkpoint
 
 ROLE = "-checkpoints"
 """The folders lie among the volumes, under this name, which no role can have."""

@@ -8,21 +8,30 @@ from typing import Annotated, ClassVar, Self
 
 import msgspec
 
-from ..ids import AgentId, FrameworkId, OperationId, Principal, Role, TaskId
-from ..resources.bundle import Resources
-from .access import ApplyTeams, ChangeAccess, Invite, PutSecret, RemoveSecret, RevokeKeys, SetHttpSecret, SignIn
-from .base import Message
-from .bounds import MAX_DEMAND_CONSTRAINTS, Data, Few, Id
-from .hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
-from .operations import ChangeResources, MoveVolume
-from .questions import MAX_PAGE as MAX_PAGE
-from .questions import Leader as Leader
-from .questions import Query as Query
-from .questions import QueryResult as QueryResult
-from .questions import WhoLeads as WhoLeads
-from .quotas import UpdateQuotas, UpdateTimeLimit
-from .scheduler import Teardown
-from .values import ContainerSpec, Demand
+from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, Principal, Role, TaskId
+from mesos_actor.protocol.messages.access import (
+    ApplyTeams,
+    ChangeAccess,
+    Invite,
+    PutSecret,
+    RemoveSecret,
+    RevokeKeys,
+    SetHttpSecret,
+    SignIn,
+)
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, Data, Few, Id
+from mesos_actor.protocol.messages.hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
+from mesos_actor.protocol.messages.operations import ChangeResources, MoveVolume
+from mesos_actor.protocol.messages.questions import MAX_PAGE as MAX_PAGE
+from mesos_actor.protocol.messages.questions import Leader as Leader
+from mesos_actor.protocol.messages.questions import Query as Query
+from mesos_actor.protocol.messages.questions import QueryResult as QueryResult
+from mesos_actor.protocol.messages.questions import WhoLeads as WhoLeads
+from mesos_actor.protocol.messages.quotas import UpdateQuotas, UpdateTimeLimit
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.messages.values import ContainerSpec, Demand
+from mesos_actor.protocol.resources.bundle import Resources
 
 
 class Needs(msgspec.Struct, frozen=True):

@@ -11,14 +11,12 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from ..ids import Address, AgentId, ContainerId, FrameworkId, OperationId, Principal, TaskId, Term
-from ..ownership import LOCAL, TRUSTED
-from ..resources.bundle import Resources
-from .access import SecretValue
-from .base import Message, Value
-from .bounds import MAX_ID_CHARS, Data, Few, Id, Many, Text
-from .operations import BoundVolume, VolumeDirectory
-from .values import (
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, OperationId, Principal, TaskId, Term
+from mesos_actor.protocol.messages.access import SecretValue
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS, Data, Few, Id, Many, Text
+from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
+from mesos_actor.protocol.messages.values import (
     NO_LIMITS,
     Check,
     Command,
@@ -32,6 +30,8 @@ from .values import (
     TaskLimits,
     UseSample,
 )
+from mesos_actor.protocol.ownership import LOCAL, TRUSTED
+from mesos_actor.protocol.resources.bundle import Resources
 
 # -- agent to containerizer -----------------------------------------------------------------------------------------
 

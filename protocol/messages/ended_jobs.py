@@ -8,12 +8,12 @@
 The history gives an ended job back as the record that the registry had, so the same code answers for both.
 """
 
-from ..ids import Address, Node
-from .base import Message, Value
-from .history import Horizon
-from .jobs import ReadJob
-from .questions import Query
-from .registry import FrameworkRecord
+from mesos_actor.protocol.ids import Address, Node
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.history import Horizon
+from mesos_actor.protocol.messages.jobs import ReadJob
+from mesos_actor.protocol.messages.questions import Query
+from mesos_actor.protocol.messages.registry import FrameworkRecord
 
 
 class StoreJobs(Message, frozen=True):

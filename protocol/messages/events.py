@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ..fair_bounds import evicted
-from .base import Value
+from mesos_actor.protocol.fair_bounds import evicted
+from mesos_actor.protocol.messages.base import Value
 
 EVENT_KINDS = {
     "cluster": (

@@ -4,11 +4,11 @@ A client sends requests to the agent, which checks them and forwards them to its
 by ExecResult or Refused, and can be repeated safely.
 """
 
-from ..ids import ContainerId, OperationId
-from .base import Message, Value
-from .bounds import Data, Id, Text
-from .containers import LaunchContainer
-from .values import Command
+from mesos_actor.protocol.ids import ContainerId, OperationId
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import Data, Id, Text
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import Command
 
 CHUNK_BYTES = 64 << 10
 """The usual size of a piece of input or output, and the limit for a step."""

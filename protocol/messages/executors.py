@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from ..ids import AgentId, ContainerId, ExecutorId, FrameworkId, TaskId
-from .base import Message
-from .bounds import All, Id, Many
-from .values import ExecutorInfo, FrameworkInfo, Status, Task
+from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, TaskId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import All, Id, Many
+from mesos_actor.protocol.messages.values import ExecutorInfo, FrameworkInfo, Status, Task
 
 
 class RegisterExecutor(Message, frozen=True):

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from itertools import pairwise
 
-from ..ids import ContainerId, Term
-from .base import Message, Value
-from .values import Condition
+from mesos_actor.protocol.ids import ContainerId, Term
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.values import Condition
 
 HEALTH_CHECK = "health-check"
 """The condition of a host whose operator's program has failed."""

@@ -14,9 +14,9 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from ..ids import Address, AgentId, OperationId
-from .base import Message, Value
-from .bounds import Few, Id, Many, Match, Text
+from mesos_actor.protocol.ids import Address, AgentId, OperationId
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import Few, Id, Many, Match, Text
 
 MAX_ROWS = 2_500
 """Rows of one table in one message."""

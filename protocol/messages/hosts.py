@@ -2,11 +2,11 @@
 
 from typing import Literal
 
-from ..ids import Address, AgentId, FrameworkId, OperationId
-from ..resources.bundle import Attributes, Resources
-from .base import Message, Value
-from .bounds import Few, Id, Many, Text
-from .values import Unavailability
+from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import Few, Id, Many, Text
+from mesos_actor.protocol.messages.values import Unavailability
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
 HANDLES_DRAINS = "mesos-actor/handles-drains"
 """A framework with this label ends its own tasks on a draining agent. Only a forced drain kills them."""

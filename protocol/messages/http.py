@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..ids import ContainerId, FrameworkId, Principal
-from .base import Message
-from .values import DirectoryEntry
+from mesos_actor.protocol.ids import ContainerId, FrameworkId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.values import DirectoryEntry
 
 
 class ActorFailed(Message, frozen=True):

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from ..ids import AgentId, FrameworkId, OperationId, Principal, TaskId
-from ..resources.bundle import Resources
-from .base import Message, Value
-from .bounds import Data, Few, Id, Many, Text
-from .values import Demand, FrameworkInfo, Status
+from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, Principal, TaskId
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import Data, Few, Id, Many, Text
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Status
+from mesos_actor.protocol.resources.bundle import Resources
 
 if TYPE_CHECKING:
-    from ..rows.jobs import ProgressCounts
+    from mesos_actor.protocol.rows.jobs import ProgressCounts
 
 
 MAX_CHUNK_BYTES = 512 << 10

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from .base import Message
-from .bounds import Data
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import Data
 
 
 class LaneFrame(Message, frozen=True):

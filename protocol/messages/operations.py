@@ -4,11 +4,11 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from ..ids import AgentId, FrameworkId, OperationId, Principal, Term
-from ..resources.bundle import Resources
-from ..resources.operations import Kind, ResourceOperation
-from .base import Message, Record, Value
-from .bounds import Few, Id, Many, Text
+from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, Principal, Term
+from mesos_actor.protocol.messages.base import Message, Record, Value
+from mesos_actor.protocol.messages.bounds import Few, Id, Many, Text
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.operations import Kind, ResourceOperation
 
 
 class OperationStatus(Value, frozen=True):

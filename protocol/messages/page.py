@@ -1,11 +1,11 @@
 """What the server of the web page asks for a viewer."""
 
-from ..ids import FrameworkId, OperationId, Principal
-from .base import Message
-from .bounds import Id
-from .history import QueryHistory
-from .jobs import ReadJob
-from .questions import Query
+from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import Id
+from mesos_actor.protocol.messages.history import QueryHistory
+from mesos_actor.protocol.messages.jobs import ReadJob
+from mesos_actor.protocol.messages.questions import Query
 
 
 class AskOnBehalf(Message, frozen=True):

@@ -6,12 +6,12 @@ Each command loads this module, so it imports no other messages. `clients` and `
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-from ..ids import Address, OperationId, Term
-from .base import Message
-from .bounds import Data, Few, Id, Match, Row, Text
+from mesos_actor.protocol.ids import Address, OperationId, Term
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import Data, Few, Id, Match, Row, Text
 
 if TYPE_CHECKING:
-    from ..rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 
 MAX_HOLD_MS = 60_000

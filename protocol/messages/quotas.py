@@ -4,9 +4,9 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from ..ids import OperationId, Role
-from .base import Message, Value
-from .bounds import MAX_FIELDS, Few, Id
+from mesos_actor.protocol.ids import OperationId, Role
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import MAX_FIELDS, Few, Id
 
 Amounts = Annotated[dict[Id[str], int], Meta(max_length=MAX_FIELDS)]
 """Name of a scalar resource -> thousandths."""

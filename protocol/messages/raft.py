@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import msgspec
 
-from ..ids import Address, ClusterId, OperationId, Term
-from ..releases import FIRST_ROLLING
-from .base import Message, Value
-from .bounds import Few, Id
+from mesos_actor.protocol.ids import Address, ClusterId, OperationId, Term
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import Few, Id
+from mesos_actor.protocol.releases import FIRST_ROLLING
 
 MAX_BACKUP_BYTES = 1 << 30
 """Larger registry backup files are refused unread. 100,000 agents with their attributes take about 40 MB."""

@@ -1,13 +1,9 @@
 """Records that agents, frameworks and executors persist locally. The registry's are in `messages/registry.py`."""
 
-from ..ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
-from ..resources.attributes import Attributes
-from ..resources.bundle import Resources
-from ..resources.ranges import Ranges
-from ..task_state import TaskState
-from .base import Record, Value
-from .history import LaunchOrigin
-from .values import (
+from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
+from mesos_actor.protocol.messages.base import Record, Value
+from mesos_actor.protocol.messages.history import LaunchOrigin
+from mesos_actor.protocol.messages.values import (
     ArrayName,
     Check,
     ExecutorInfo,
@@ -17,6 +13,10 @@ from .values import (
     Task,
     TaskReport,
 )
+from mesos_actor.protocol.resources.attributes import Attributes
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.ranges import Ranges
+from mesos_actor.protocol.task_state import TaskState
 
 USER_KEY = "user/"
 """How the keys of the records that a framework's author persists begin."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ..ids import (
+from mesos_actor.protocol.ids import (
     Address,
     AgentId,
     ClusterId,
@@ -22,15 +22,15 @@ from ..ids import (
     agent_id,
     id_number,
 )
-from ..releases import FIRST_ROLLING
-from ..resources.ranges import contains
-from .access import AccessRule, AccessTable, AuditLine, HttpSecret, Teams
-from .base import Message, Record
-from .events import ClusterEvent
-from .hosts import Cordon, MachineId, Maintenance, MaintenanceWindow, Pool, PoolState
-from .jobs import JobWait, StoredJob
-from .quotas import Quota, TimeLimit
-from .values import AgentInfo, FrameworkInfo
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable, AuditLine, HttpSecret, Teams
+from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.messages.events import ClusterEvent
+from mesos_actor.protocol.messages.hosts import Cordon, MachineId, Maintenance, MaintenanceWindow, Pool, PoolState
+from mesos_actor.protocol.messages.jobs import JobWait, StoredJob
+from mesos_actor.protocol.messages.quotas import Quota, TimeLimit
+from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
+from mesos_actor.protocol.releases import FIRST_ROLLING
+from mesos_actor.protocol.resources.ranges import contains
 
 # -- records --------------------------------------------------------------------------------------------------------
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ..ids import OperationId
-from .base import Message
-from .bounds import Few, Id
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import Few, Id
 
 
 class ReloadSettings(Message, frozen=True):

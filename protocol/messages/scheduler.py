@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..ids import (
+from mesos_actor.protocol.ids import (
     Address,
     AgentId,
     ClusterId,
@@ -16,14 +16,25 @@ from ..ids import (
     Term,
     UpdateId,
 )
-from ..resources.bundle import Resources
-from .base import Message, Value
-from .bounds import Data, Few, Id, Indexes, Many, Text
-from .questions import ASK_ELSEWHERE as ASK_ELSEWHERE
-from .questions import OTHER_TERM as OTHER_TERM
-from .questions import OperationResult as OperationResult
-from .questions import Refused as Refused
-from .values import ArrayName, Demand, Filters, FrameworkInfo, InstanceEnd, KeptRoom, Launch, NamedPort, Offer, Status
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import Data, Few, Id, Indexes, Many, Text
+from mesos_actor.protocol.messages.questions import ASK_ELSEWHERE as ASK_ELSEWHERE
+from mesos_actor.protocol.messages.questions import OTHER_TERM as OTHER_TERM
+from mesos_actor.protocol.messages.questions import OperationResult as OperationResult
+from mesos_actor.protocol.messages.questions import Refused as Refused
+from mesos_actor.protocol.messages.values import (
+    ArrayName,
+    Demand,
+    Filters,
+    FrameworkInfo,
+    InstanceEnd,
+    KeptRoom,
+    Launch,
+    NamedPort,
+    Offer,
+    Status,
+)
+from mesos_actor.protocol.resources.bundle import Resources
 
 EXPIRED = "Framework has been removed: it was disconnected for longer than its failover timeout"
 """The text of the refusal `removed` for a Subscribe that comes too late."""

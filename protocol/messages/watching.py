@@ -15,7 +15,7 @@ merged changes are harmless. A task's intermediate states are in its history.
 
 from __future__ import annotations
 
-from ..ids import (
+from mesos_actor.protocol.ids import (
     Address,
     AgentId,
     ClusterId,
@@ -29,16 +29,16 @@ from ..ids import (
     TaskId,
     Term,
 )
-from ..resources.bundle import Resources
-from ..task_state import TaskState
-from .access import AccessTable, HttpSecret
-from .base import Message, Value
-from .bounds import Counts, Few, Id, Many, Text, Variables
-from .hosts import Cordon, Maintenance
-from .jobs import Progress
-from .operations import ResourceState
-from .quotas import Quota
-from .values import AgentInfo, Condition, Demand, Discovery, FrameworkInfo
+from mesos_actor.protocol.messages.access import AccessTable, HttpSecret
+from mesos_actor.protocol.messages.base import Message, Value
+from mesos_actor.protocol.messages.bounds import Counts, Few, Id, Many, Text, Variables
+from mesos_actor.protocol.messages.hosts import Cordon, Maintenance
+from mesos_actor.protocol.messages.jobs import Progress
+from mesos_actor.protocol.messages.operations import ResourceState
+from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.messages.values import AgentInfo, Condition, Demand, Discovery, FrameworkInfo
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TaskState
 
 HIDDEN = FrameworkId("hidden")
 """On a client's page: the framework of all work that the client may not see."""

@@ -11,9 +11,9 @@ from typing import Any, Self
 
 import msgspec
 
-from . import ranges as resource_ranges
-from . import text as resource_text
-from .text import Parsed
+from mesos_actor.protocol.resources import ranges as resource_ranges
+from mesos_actor.protocol.resources import text as resource_text
+from mesos_actor.protocol.resources.text import Parsed
 
 MAX_ATTRIBUTES = 1_000
 """The most attributes accepted from one agent."""

@@ -20,14 +20,14 @@ from typing import Any, Self
 
 import msgspec
 
-from ..errors import InvalidInput, LocalError
-from ..ids import role_error
-from . import ranges as resource_ranges
-from . import text as resource_text
-from .attributes import Attribute, Attributes
-from .details import REVOCABLE, Details
-from .details_json import read_details
-from .entry import (
+from mesos_actor.protocol.errors import InvalidInput, LocalError
+from mesos_actor.protocol.ids import role_error
+from mesos_actor.protocol.resources import ranges as resource_ranges
+from mesos_actor.protocol.resources import text as resource_text
+from mesos_actor.protocol.resources.attributes import Attribute, Attributes
+from mesos_actor.protocol.resources.details import REVOCABLE, Details
+from mesos_actor.protocol.resources.details_json import read_details
+from mesos_actor.protocol.resources.entry import (
     MAX_ITEMS,
     MAX_SCALAR_MILLI,
     MILLI,
@@ -44,7 +44,7 @@ from .entry import (
     summed,
     text_with_unit,
 )
-from .text import Amount, Parsed
+from mesos_actor.protocol.resources.text import Amount, Parsed
 
 __all__ = [
     "MAX_ENTRIES",

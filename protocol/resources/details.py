@@ -12,8 +12,8 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from ..ids import role_error
-from .text import role_text_error, shown
+from mesos_actor.protocol.ids import role_error
+from mesos_actor.protocol.resources.text import role_text_error, shown
 
 MAX_RESERVATIONS = 16
 """Dynamic reservations stacked on one entry."""

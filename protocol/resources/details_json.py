@@ -11,8 +11,8 @@ from typing import Any, Literal
 
 import msgspec
 
-from ..errors import InvalidInput
-from .details import (
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources.details import (
     NO_DETAILS,
     NO_VOLUME,
     REVOCABLE,
@@ -20,7 +20,7 @@ from .details import (
     PersistentVolume,
     Reservation,
 )
-from .text import invalid
+from mesos_actor.protocol.resources.text import invalid
 
 Json = dict[str, Any]
 Format = Literal["old", "new", "both"]

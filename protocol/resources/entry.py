@@ -7,11 +7,11 @@ from typing import Any
 
 import msgspec
 
-from ..ids import role_error
-from . import ranges as resource_ranges
-from . import text as resource_text
-from .details import NO_DETAILS, REVOCABLE, Details
-from .details_json import Format, write_details
+from mesos_actor.protocol.ids import role_error
+from mesos_actor.protocol.resources import ranges as resource_ranges
+from mesos_actor.protocol.resources import text as resource_text
+from mesos_actor.protocol.resources.details import NO_DETAILS, REVOCABLE, Details
+from mesos_actor.protocol.resources.details_json import Format, write_details
 
 MILLI = 1_000
 MAX_SCALAR_MILLI = 10**15

@@ -13,12 +13,12 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from ..errors import InvalidInput
-from .bundle import Amount, Resource, Resources
-from .details import NO_DETAILS, NO_VOLUME, Details, PersistentVolume, Reservation, Word
-from .entry import summed
-from .ranges import size as range_size
-from .text import milli_of, scalar_text
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources.bundle import Amount, Resource, Resources
+from mesos_actor.protocol.resources.details import NO_DETAILS, NO_VOLUME, Details, PersistentVolume, Reservation, Word
+from mesos_actor.protocol.resources.entry import summed
+from mesos_actor.protocol.resources.ranges import size as range_size
+from mesos_actor.protocol.resources.text import milli_of, scalar_text
 
 Kind = Literal["RESERVE", "UNRESERVE", "CREATE", "DESTROY", "GROW_VOLUME", "SHRINK_VOLUME"]
 

@@ -15,9 +15,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from decimal import Context, Decimal
 from typing import NamedTuple
 
-from ..errors import InvalidInput
-from . import ranges as resource_ranges
-from .ranges import Ranges
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources import ranges as resource_ranges
+from mesos_actor.protocol.resources.ranges import Ranges
 
 Amount = int | str | Decimal | float
 """A number as people write it. A float counts as the shortest decimal that prints it: 0.1 is one tenth."""

@@ -2,8 +2,8 @@
 
 from typing import TypedDict
 
-from ..ids import AgentId, FrameworkId
-from . import Amounts, JsonObject
+from mesos_actor.protocol.ids import AgentId, FrameworkId
+from mesos_actor.protocol.rows import Amounts, JsonObject
 
 
 class StatusRow(TypedDict):

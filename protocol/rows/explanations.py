@@ -2,10 +2,10 @@
 
 from typing import Literal, NotRequired, TypedDict
 
-from . import JsonObject
-from .hosts import HostRow
-from .jobs import JobRow, ListedJob
-from .tasks import TaskRow
+from mesos_actor.protocol.rows import JsonObject
+from mesos_actor.protocol.rows.hosts import HostRow
+from mesos_actor.protocol.rows.jobs import JobRow, ListedJob
+from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 class JobFindings(TypedDict, total=False):

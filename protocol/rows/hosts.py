@@ -2,8 +2,8 @@
 
 from typing import NotRequired, TypedDict
 
-from ..ids import Address, AgentId
-from . import Amounts, JsonObject
+from mesos_actor.protocol.ids import Address, AgentId
+from mesos_actor.protocol.rows import Amounts, JsonObject
 
 
 class HostCordon(TypedDict):

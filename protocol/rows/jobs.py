@@ -2,9 +2,9 @@
 
 from typing import Literal, NotRequired, TypedDict
 
-from ..ids import FrameworkId, Principal, Role
-from . import Amounts, JsonObject
-from .queue import QueueRow
+from mesos_actor.protocol.ids import FrameworkId, Principal, Role
+from mesos_actor.protocol.rows import Amounts, JsonObject
+from mesos_actor.protocol.rows.queue import QueueRow
 
 
 class HostedJob(TypedDict):

@@ -2,8 +2,8 @@
 
 from typing import Literal, TypedDict
 
-from ..ids import FrameworkId
-from . import Amounts
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.rows import Amounts
 
 WaitReason = Literal[
     "resources",

@@ -2,8 +2,8 @@
 
 from typing import TypedDict
 
-from ..ids import Address, AgentId, ContainerId, FrameworkId, TaskId
-from . import Amounts
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId
+from mesos_actor.protocol.rows import Amounts
 
 
 class TaskIdentity(TypedDict):

@@ -8,17 +8,17 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from ..access import AGENT_USER, DEFAULT_ROLE, GROUP_PREFIX, OWN_USER, RIGHTS, Access, is_group
-from ..errors import InvalidInput
-from ..ids import Role, role_error
-from ..messages.access import AccessRule, AccessTable, RoleWeight, Teams
-from ..messages.bounds import MAX_FEW
-from ..messages.quotas import Quota, TimeLimit
-from ..ownership import TRUSTED
-from ..resources.bundle import MILLI
-from .network import BRIDGE, MAX_SEGMENT, SEGMENTS
-from .quotas import amounts_text, lineage, update_error
-from .time_limits import time_limits_error
+from mesos_actor.protocol.access import AGENT_USER, DEFAULT_ROLE, GROUP_PREFIX, OWN_USER, RIGHTS, Access, is_group
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Role, role_error
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable, RoleWeight, Teams
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.quotas import Quota, TimeLimit
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.validation.network import BRIDGE, MAX_SEGMENT, SEGMENTS
+from mesos_actor.protocol.validation.quotas import amounts_text, lineage, update_error
+from mesos_actor.protocol.validation.time_limits import time_limits_error
 
 MAX_TABLE_BYTES = 128 << 10
 """The encoded size of the table, which every agent receives and stores."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
-from ..messages.bounds import MAX_FEW, MAX_PATH_CHARS, MAX_TEXT_CHARS
-from ..messages.values import COMMAND, HTTP, HTTPS, KINDS, Check, ContainerSpec, Task
-from ..resources.text import shown
+from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_PATH_CHARS, MAX_TEXT_CHARS
+from mesos_actor.protocol.messages.values import COMMAND, HTTP, HTTPS, KINDS, Check, ContainerSpec, Task
+from mesos_actor.protocol.resources.text import shown
 
 MIN_INTERVAL_MS = 100
 MAX_HEADER_CHARS = 1_000

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 
-from ..errors import InvalidInput
-from ..messages.bounds import MAX_FEW, MAX_PATH_CHARS
-from ..messages.values import ContainerSpec, Volume
-from ..resources.text import shown
-from .capabilities import remaining
-from .network import NETWORKS, ports_error
-from .secrets import secrets_error
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_PATH_CHARS
+from mesos_actor.protocol.messages.values import ContainerSpec, Volume
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.capabilities import remaining
+from mesos_actor.protocol.validation.network import NETWORKS, ports_error
+from mesos_actor.protocol.validation.secrets import secrets_error
 
 DOCKER = "docker"
 LINUX = "linux"
@@ -58,7 +58,9 @@ def container_error(spec: ContainerSpec) -> str | None:
 def _image_error(spec: ContainerSpec) -> str | None:
     if len(spec.image) > MAX_IMAGE_CHARS:
         return f"'image' {shown(spec.image)} has {len(spec.image)} characters; no image's name has {MAX_IMAGE_CHARS}"
-    from .image_reference import parse_image_reference  # most tasks have no container, and `run` must start quickly
+    from mesos_actor.protocol.validation.image_reference import (
+        parse_image_reference,  # most tasks have no container, and `run` must start quickly
+    )
 
     if spec.image:
         try:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
-from ..messages.bounds import MAX_LABELS_BYTES
-from ..messages.values import VISIBILITIES, Discovery, Task
-from ..resources.text import shown
+from mesos_actor.protocol.messages.bounds import MAX_LABELS_BYTES
+from mesos_actor.protocol.messages.values import VISIBILITIES, Discovery, Task
+from mesos_actor.protocol.resources.text import shown
 
 MAX_SHUTDOWN_DELAY_MS = 600_000
 

@@ -6,10 +6,10 @@ import re
 
 from msgspec.structs import replace
 
-from ..messages.containers import CPU, Gauge
-from ..messages.values import COMMAND, HTTP, HTTPS
-from ..resources.text import shown
-from .checks import check_error
+from mesos_actor.protocol.messages.containers import CPU, Gauge
+from mesos_actor.protocol.messages.values import COMMAND, HTTP, HTTPS
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.checks import check_error
 
 MAX_SAMPLE_MS = 30_000
 MAX_SELECTOR_CHARS = 300

@@ -9,10 +9,10 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from ..errors import InvalidInput
-from ..messages.bounds import MAX_FEW, MAX_NAME_CHARS, MAX_TEXT_CHARS
-from ..messages.hosts import POOL_ATTRIBUTE, Cordon, MachineId, Maintenance, MaintenanceWindow, Pool
-from ..messages.values import AgentInfo
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_NAME_CHARS, MAX_TEXT_CHARS
+from mesos_actor.protocol.messages.hosts import POOL_ATTRIBUTE, Cordon, MachineId, Maintenance, MaintenanceWindow, Pool
+from mesos_actor.protocol.messages.values import AgentInfo
 
 MAX_MACHINES = MAX_FEW
 """Limit on the machines of the whole schedule."""

@@ -19,8 +19,8 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ..errors import InvalidInput
-from ..messages.base import Value
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.base import Value
 
 DEFAULT_REGISTRY = "docker.io"
 _FORMER_DEFAULT = "index.docker.io"

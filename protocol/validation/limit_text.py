@@ -10,13 +10,13 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from ..durations import exact_ms
-from ..errors import InvalidInput
-from ..messages.values import UNLIMITED, HugePages, RLimit, TaskLimits
-from ..resources.bundle import MIB
-from ..resources.text import bytes_of, milli_of, shown
-from .limits import LIMITS, range_error
-from .rlimits import rlimits_error
+from mesos_actor.protocol.durations import exact_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.values import UNLIMITED, HugePages, RLimit, TaskLimits
+from mesos_actor.protocol.resources.bundle import MIB
+from mesos_actor.protocol.resources.text import bytes_of, milli_of, shown
+from mesos_actor.protocol.validation.limits import LIMITS, range_error
+from mesos_actor.protocol.validation.rlimits import rlimits_error
 
 NAMES = (*LIMITS, "hugetlb")
 """The limit names in the text form."""

@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ..messages.values import NO_LIMITS, UNLIMITED, HugePages, TaskLimits
-from ..resources.bundle import Resource, Resources
+from mesos_actor.protocol.messages.values import NO_LIMITS, UNLIMITED, HugePages, TaskLimits
+from mesos_actor.protocol.resources.bundle import Resource, Resources
 
 MAX_CPUS_MILLI = 8_192_000
 """The maximum processor count of Linux on x86-64 (NR_CPUS)."""

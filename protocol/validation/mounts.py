@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from itertools import pairwise
 
-from ..messages.values import Command, VolumeMount
-from ..resources.bundle import Resource, Resources
-from ..resources.details import mount_path_error
-from ..resources.text import shown
+from mesos_actor.protocol.messages.values import Command, VolumeMount
+from mesos_actor.protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.resources.details import mount_path_error
+from mesos_actor.protocol.resources.text import shown
 
 MAX_MOUNTS = 32
 """Persistent volumes of one command."""

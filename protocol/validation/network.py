@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from ..messages.values import Command, ContainerSpec, PortMapping
-    from ..resources.bundle import Resources
+    from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMapping
+    from mesos_actor.protocol.resources.bundle import Resources
 
 BRIDGE = "bridge"
 MAX_SEGMENT = 15

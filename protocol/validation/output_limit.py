@@ -5,10 +5,10 @@ Source: Kubernetes' containerLogMaxSize and containerLogMaxFiles (10 MiB, 5); Me
 
 from __future__ import annotations
 
-from ..errors import InvalidInput
-from ..messages.values import OutputLimit
-from ..resources.text import shown
-from .limit_text import parse_size
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.values import OutputLimit
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.limit_text import parse_size
 
 FILES = 5
 """The default number of files per stream, including the current one."""

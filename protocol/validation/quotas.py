@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
-from ..ids import Role, role_error
-from ..messages.bounds import MAX_FIELDS, MAX_NAME_CHARS
-from ..messages.quotas import Quota
-from ..resources.entry import MAX_SCALAR_MILLI
-from ..resources.text import amount_text, name_error, scalar_text
+from mesos_actor.protocol.ids import Role, role_error
+from mesos_actor.protocol.messages.bounds import MAX_FIELDS, MAX_NAME_CHARS
+from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.resources.entry import MAX_SCALAR_MILLI
+from mesos_actor.protocol.resources.text import amount_text, name_error, scalar_text
 
 MAX_QUOTAS = 5_000
 """Roles with a quota; when full, a new one is refused."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from ..messages.values import UNLIMITED, RLimit
+from mesos_actor.protocol.messages.values import UNLIMITED, RLimit
 
 KINDS: Final = frozenset(
     (

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ..durations import MAX_DURATION_MS
-from ..ids import ExecutorId, FrameworkId, Principal, Role, TaskId, id_error, role_error
-from ..labels import labels_error
-from ..messages.bounds import (
+from mesos_actor.protocol.durations import MAX_DURATION_MS
+from mesos_actor.protocol.ids import ExecutorId, FrameworkId, Principal, Role, TaskId, id_error, role_error
+from mesos_actor.protocol.labels import labels_error
+from mesos_actor.protocol.messages.bounds import (
     MAX_CARRIED_BYTES,
     MAX_COMMAND_BYTES,
     MAX_EXECUTOR_BYTES,
@@ -28,7 +28,7 @@ from ..messages.bounds import (
     MAX_PATH_CHARS,
     MAX_URIS,
 )
-from ..messages.values import (
+from mesos_actor.protocol.messages.values import (
     MAX_REFUSE_MS,
     AgentInfo,
     Command,
@@ -39,25 +39,25 @@ from ..messages.values import (
     Task,
     TaskReport,
 )
-from ..messages.values.commands import OOM_KILLS
-from ..resources.bundle import Resources
-from ..resources.operations import checkpointed
-from ..resources.text import shown
-from ..task_state import TaskState
-from .checks import checks_error
-from .container import container_error
-from .discovery import discovery_error, shutdown_delay_error
-from .limits import executor_task_error, limits_error
-from .mounts import mounts_error
-from .network import MAX_PORT, MAX_PORTS, published_error
-from .output_limit import output_error
-from .rlimits import rlimits_error
-from .secrets import secret_uses_error, secrets_error
-from .templates import templates_error
-from .uris import uri_error
+from mesos_actor.protocol.messages.values.commands import OOM_KILLS
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.operations import checkpointed
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.validation.checks import checks_error
+from mesos_actor.protocol.validation.container import container_error
+from mesos_actor.protocol.validation.discovery import discovery_error, shutdown_delay_error
+from mesos_actor.protocol.validation.limits import executor_task_error, limits_error
+from mesos_actor.protocol.validation.mounts import mounts_error
+from mesos_actor.protocol.validation.network import MAX_PORT, MAX_PORTS, published_error
+from mesos_actor.protocol.validation.output_limit import output_error
+from mesos_actor.protocol.validation.rlimits import rlimits_error
+from mesos_actor.protocol.validation.secrets import secret_uses_error, secrets_error
+from mesos_actor.protocol.validation.templates import templates_error
+from mesos_actor.protocol.validation.uris import uri_error
 
 if TYPE_CHECKING:
-    from ..messages.agents import RegisterAgent
+    from mesos_actor.protocol.messages.agents import RegisterAgent
 
 MAX_DEMAND_PARTS = 10_000
 """Kinds, ranges and items of resources in all demands of a framework together."""

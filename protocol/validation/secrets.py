@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from ..environment import RESERVED
-from ..messages.values import Command
+from mesos_actor.protocol.environment import RESERVED
+from mesos_actor.protocol.messages.values import Command
 
 MAX_TASK_SECRETS = 16
 """Secrets of one command."""

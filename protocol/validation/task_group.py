@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Container, Sequence
 
-from ..ids import TaskId
-from ..messages.bounds import MAX_NAME_CHARS
-from ..messages.values import Command, GroupVolume, Task
-from ..resources.bundle import Resources
-from ..resources.text import shown
-from .container import mount_point_error
-from .rules import fits, task_error
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.bounds import MAX_NAME_CHARS
+from mesos_actor.protocol.messages.values import Command, GroupVolume, Task
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.container import mount_point_error
+from mesos_actor.protocol.validation.rules import fits, task_error
 
 MAX_GROUP_TASKS = 100
 """A group is validated and launched in one turn of the master."""

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from ..messages.values import Launch, OutputFile, Task
-from ..resources import ranges
-from ..task_state import Reason, TaskState
+from mesos_actor.protocol.messages.values import Launch, OutputFile, Task
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 if TYPE_CHECKING:
-    from ..messages.agents import RunTasks
+    from mesos_actor.protocol.messages.agents import RunTasks
 
 MAX_QUEUED = 31
 """Limit on the tasks that are queued behind one task."""

@@ -6,11 +6,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from ..container_settings import ContainerSettings
-from ..messages.values import COMMAND, HTTP, HTTPS, NO_LIMITS, TCP, UNLIMITED, RLimit, Task, TaskLimits
-from ..resources import ranges
-from ..resources.bundle import Resources
-from ..resources.text import scalar_text
+from mesos_actor.protocol.container_settings import ContainerSettings
+from mesos_actor.protocol.messages.values import (
+    COMMAND,
+    HTTP,
+    HTTPS,
+    NO_LIMITS,
+    TCP,
+    UNLIMITED,
+    RLimit,
+    Task,
+    TaskLimits,
+)
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.text import scalar_text
 
 MIN_MEM_BYTES: Final = 32 << 20
 """The least that any container gets (isolation/cgroups/limits.py). A quota would not count all of a smaller request."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ..messages.values import Template
-from ..resources.text import shown
+from mesos_actor.protocol.messages.values import Template
+from mesos_actor.protocol.resources.text import shown
 
 MAX_TEMPLATES = 16
 MAX_SIGNAL = 64

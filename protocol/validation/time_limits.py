@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from ..durations import MAX_DURATION_MS, exact_text
-from ..ids import role_error
-from ..messages.quotas import TimeLimit
-from ..resources.bundle import Resources
+from mesos_actor.protocol.durations import MAX_DURATION_MS, exact_text
+from mesos_actor.protocol.ids import role_error
+from mesos_actor.protocol.messages.quotas import TimeLimit
+from mesos_actor.protocol.resources.bundle import Resources
 
 MAX_TIME_LIMITS = 1_000
 TaskSize = tuple[int, int, int]

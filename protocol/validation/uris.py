@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
-from ..errors import InvalidInput
-from ..messages.bounds import MAX_PATH_CHARS
-from ..messages.values import Uri
-from ..resources.text import shown
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.bounds import MAX_PATH_CHARS
+from mesos_actor.protocol.messages.values import Uri
+from mesos_actor.protocol.resources.text import shown
 
 _SHA256 = re.compile(r"[0-9a-f]{64}", re.ASCII).fullmatch
 _URL = re.compile(r"https?://(?:[\w.-]+|\[[0-9a-fA-F:.]+\])(?::(\d{1,5}))?(/[^?#]*)?(?:[?#].*)?", re.ASCII).fullmatch

@@ -7,11 +7,11 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from ...protocol.access import ORDER_RIGHTS
-from ...protocol.ids import Principal, dns_name, id_number, qualified_name
-from ...protocol.keys import PAGE_KINDS
-from ...protocol.messages.jobs import MAX_CHUNKS, OUTPUT_LABEL, StoredJob, is_batch
-from ...protocol.messages.registry import (
+from mesos_actor.protocol.access import ORDER_RIGHTS
+from mesos_actor.protocol.ids import Principal, dns_name, id_number, qualified_name
+from mesos_actor.protocol.keys import PAGE_KINDS
+from mesos_actor.protocol.messages.jobs import MAX_CHUNKS, OUTPUT_LABEL, StoredJob, is_batch
+from mesos_actor.protocol.messages.registry import (
     AddHttpSecrets,
     AddInvitation,
     AddJobKey,
@@ -39,11 +39,11 @@ from ...protocol.messages.registry import (
     TransferJob,
     UpdateFramework,
 )
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.ownership import INVITED_PRINCIPAL, may_act_for
-from ..accounts import size_of
-from ..registry_records import RegistryState
-from ..segment import MAX_COMMAND_BYTES
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.ownership import INVITED_PRINCIPAL, may_act_for
+from mesos_actor.raft.accounts import size_of
+from mesos_actor.raft.registry_records import RegistryState
+from mesos_actor.raft.segment import MAX_COMMAND_BYTES
 
 MAX_STRING_LENGTH = 255
 """The maximum characters of each id, name, role and registration in a command."""

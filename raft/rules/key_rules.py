@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.ids import FrameworkId
-from ...protocol.keys import PAGE_KINDS, PUBLIC_KEY, SPENT_LINK, UNKNOWN_INVITATION, key_id, redemption_error
-from ...protocol.messages.access import HttpSecret
-from ...protocol.messages.registry import (
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.keys import PAGE_KINDS, PUBLIC_KEY, SPENT_LINK, UNKNOWN_INVITATION, key_id, redemption_error
+from mesos_actor.protocol.messages.access import HttpSecret
+from mesos_actor.protocol.messages.registry import (
     AddHttpSecrets,
     AddInvitation,
     AddJobKey,
@@ -23,8 +23,8 @@ from ...protocol.messages.registry import (
     RemoveKeys,
     SecretFilesRecord,
 )
-from ...protocol.ownership import JOB_PRINCIPAL
-from ..registry_records import Applied, NotApplied, RegistryState
+from mesos_actor.protocol.ownership import JOB_PRINCIPAL
+from mesos_actor.raft.registry_records import Applied, NotApplied, RegistryState
 
 MAX_JOB_KEYS = 2_000
 MAX_INVITATIONS = 1_000

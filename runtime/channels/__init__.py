@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
-from ...protocol.ids import Address, Node, OperationId, actor_of, node_of
-from ...protocol.messages.questions import WhoLeads
+from mesos_actor.protocol.ids import Address, Node, OperationId, actor_of, node_of
+from mesos_actor.protocol.messages.questions import WhoLeads
 
 if TYPE_CHECKING:
-    from ...protocol.messages.base import Message
-    from ...transport.security import Keys
+    from mesos_actor.protocol.messages.base import Message
+    from mesos_actor.transport.security import Keys
 
 Report = Callable[[str, Mapping[str, object]], None]
 """Receives the transport's events, such as a failed handshake."""

@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import zmq
 
-from ...protocol.errors import InternalError, MesosActorError, PeerError
-from ...protocol.ids import Address, Node, OperationId, actor_of, node_of
-from ...protocol.known_masters import MAX_ADDRESSES, KnownMasters
-from ...protocol.messages.base import Message
-from ...protocol.messages.questions import Refused
-from ...protocol.messages.raft import MasterList, WatchMasters
-from ...transport.codec import MAX_FRAME_BYTES, Batch, read_frame
-from ...transport.key_ring import KeyRing
-from ...transport.security import Keys
-from ...transport.zmq_context import close_context
-from . import Channel, Report, UnansweredRequests
+from mesos_actor.protocol.errors import InternalError, MesosActorError, PeerError
+from mesos_actor.protocol.ids import Address, Node, OperationId, actor_of, node_of
+from mesos_actor.protocol.known_masters import MAX_ADDRESSES, KnownMasters
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.questions import Refused
+from mesos_actor.protocol.messages.raft import MasterList, WatchMasters
+from mesos_actor.runtime.channels import Channel, Report, UnansweredRequests
+from mesos_actor.transport.codec import MAX_FRAME_BYTES, Batch, read_frame
+from mesos_actor.transport.key_ring import KeyRing
+from mesos_actor.transport.security import Keys
+from mesos_actor.transport.zmq_context import close_context
 
 if TYPE_CHECKING:
     import asyncio
@@ -131,7 +131,7 @@ class BlockingChannel:
     def _hand_over(self, node: Node) -> tuple[asyncio.Runner, Channel]:
         import asyncio
 
-        from .looped import LoopedChannel
+        from mesos_actor.runtime.channels.looped import LoopedChannel
 
         if len(_troubled) < MAX_ADDRESSES:
             _troubled.add(node)

@@ -8,25 +8,32 @@ from collections import Counter
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, nullcontext
 
-from ...protocol.ids import Address, Node, OperationId, Principal, node_of
-from ...protocol.known_masters import KnownMasters
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import Leader, QueryResult
-from ...protocol.messages.containers import FetchNoted, FileData, FileList, RemovalsFound
-from ...protocol.messages.exec_sessions import AttachContainer, ControlExec, ExecResult, ReadExec, StartExec, WriteExec
-from ...protocol.messages.history import ExportedHistory
-from ...protocol.messages.raft import MemberDescription, RegistryPiece
-from ...protocol.messages.scheduler import OperationResult, Refused
-from ...protocol.ports import Outlet
-from ...protocol.senders import Sender
-from ...transport import descriptors, master_list
-from ...transport.security import Keys
-from ...transport.settings import TransportSettings
-from ...transport.transport import Deliver, LinkLost, Transport
-from ...transport.zmq import ZmqTransport
-from ..logs import Log
-from ..loop import Runtime
-from . import Report, UnansweredRequests
+from mesos_actor.protocol.ids import Address, Node, OperationId, Principal, node_of
+from mesos_actor.protocol.known_masters import KnownMasters
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Leader, QueryResult
+from mesos_actor.protocol.messages.containers import FetchNoted, FileData, FileList, RemovalsFound
+from mesos_actor.protocol.messages.exec_sessions import (
+    AttachContainer,
+    ControlExec,
+    ExecResult,
+    ReadExec,
+    StartExec,
+    WriteExec,
+)
+from mesos_actor.protocol.messages.history import ExportedHistory
+from mesos_actor.protocol.messages.raft import MemberDescription, RegistryPiece
+from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.runtime.channels import Report, UnansweredRequests
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.loop import Runtime
+from mesos_actor.transport import descriptors, master_list
+from mesos_actor.transport.security import Keys
+from mesos_actor.transport.settings import TransportSettings
+from mesos_actor.transport.transport import Deliver, LinkLost, Transport
+from mesos_actor.transport.zmq import ZmqTransport
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (

@@ -11,7 +11,7 @@ from __future__ import annotations
 import struct
 from typing import NamedTuple
 
-from .checksummed import HEAD_BYTES, Unusable, seal, unseal
+from mesos_actor.runtime.storage.checksummed import HEAD_BYTES, Unusable, seal, unseal
 
 _MAGIC = b"mactmrk\n"
 _VERSION = 1

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from ...protocol.errors import DiskFull
+from mesos_actor.protocol.errors import DiskFull
 
 FULL = (errno.ENOSPC, errno.EDQUOT)
 """Error numbers for a file system or quota that has no space or no inodes left."""

@@ -8,14 +8,14 @@ from typing import ClassVar
 
 import msgspec
 
-from ...features.jobs.hosting.hosted import HostedScheduler
-from ...protocol.ids import Address, FrameworkId, Principal, Role, node_of
-from ...protocol.messages.access import AccessRule, AccessTable, PutSecret
-from ...protocol.messages.agents import AcknowledgeUpdate, KillTask, RunTasks
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import QueryResult
-from ...protocol.messages.containers import FileData, FileList, LaunchContainer, ListFiles, ReadFile
-from ...protocol.messages.registry import (
+from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
+from mesos_actor.protocol.ids import Address, FrameworkId, Principal, Role, node_of
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable, PutSecret
+from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, KillTask, RunTasks
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.containers import FileData, FileList, LaunchContainer, ListFiles, ReadFile
+from mesos_actor.protocol.messages.registry import (
     AccessRecord,
     AgentRecord,
     AuditRecord,
@@ -40,7 +40,7 @@ from ...protocol.messages.registry import (
     SetWeight,
     WeightRecord,
 )
-from ...protocol.messages.scheduler import (
+from mesos_actor.protocol.messages.scheduler import (
     ExecutorLost,
     FromExecutor,
     Instruction,
@@ -49,14 +49,14 @@ from ...protocol.messages.scheduler import (
     ToExecutor,
     Update,
 )
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.messages.watching import Changes
-from ...protocol.ownership import LOCAL, SCHEDULERS_PRINCIPAL, TRUSTED, may_act_for
-from ..cluster.cluster import SimCluster
-from ..cluster.intruder import INTRUDER, MARK, MARK_BYTES, MARK_NUMBER
-from ..cluster.masters import SimMaster
-from ..world.trace import Event
-from .base import AGENT, ClusterInvariant
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.messages.watching import Changes
+from mesos_actor.protocol.ownership import LOCAL, SCHEDULERS_PRINCIPAL, TRUSTED, may_act_for
+from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.intruder import INTRUDER, MARK, MARK_BYTES, MARK_NUMBER
+from mesos_actor.simulation.cluster.masters import SimMaster
+from mesos_actor.simulation.world.trace import Event
 
 MIN_SEARCHED_BYTES = 8
 """A shorter secret may occur in other data by chance."""

@@ -7,15 +7,15 @@ from collections.abc import Iterator
 
 import msgspec
 
-from ...actors.endpoint_list import Endpoint, addresses_in
-from ...protocol.ids import host_of
-from ...protocol.messages.agents import ServiceEndpoints
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import LaunchContainer
-from ..cluster.agents import SimAgent
-from ..cluster.cluster import SimCluster
-from ..world.trace import Event
-from .base import AGENT, ClusterInvariant
+from mesos_actor.actors.endpoint_list import Endpoint, addresses_in
+from mesos_actor.protocol.ids import host_of
+from mesos_actor.protocol.messages.agents import ServiceEndpoints
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.trace import Event
 
 _ADDRESS = re.compile(r"[0-9.]+:[0-9]+")
 

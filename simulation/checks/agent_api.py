@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from ...features.mesos_api.encoding.codec import READERS
-from ...protocol.ids import Address, Principal, node_of
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.exec_sessions import OpenAttachment, OpenForward, SendSignal, SpawnExec
-from ...protocol.messages.http import HttpRequest, HttpResponse
-from ...protocol.ownership import TRUSTED
-from ..cluster.cluster import SimCluster
-from ..world.trace import Event
-from .access import KnowsTheRules
-from .base import ClusterInvariant
+from mesos_actor.features.mesos_api.encoding.codec import READERS
+from mesos_actor.protocol.ids import Address, Principal, node_of
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.exec_sessions import OpenAttachment, OpenForward, SendSignal, SpawnExec
+from mesos_actor.protocol.messages.http import HttpRequest, HttpResponse
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.simulation.checks.access import KnowsTheRules
+from mesos_actor.simulation.checks.base import ClusterInvariant
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.trace import Event
 
 
 class ExecutorsSpeakForThemselves(ClusterInvariant):

@@ -14,31 +14,31 @@ from weakref import WeakSet
 import msgspec
 from msgspec.structs import replace
 
-from ...actors.agent_parts.arrays import with_stand_ins
-from ...actors.agent_parts.workload import TaskRun as AgentRun
-from ...actors.agent_parts.workload import acknowledged_streams
-from ...actors.framework import Framework
-from ...actors.framework_parts.driver import FrameworkActor
-from ...actors.leader_state.entries import AgentEntry
-from ...actors.master import Master
-from ...features.jobs.hosting.hosted import HostedScheduler
-from ...protocol import arrays
-from ...protocol.errors import DiskFull, InternalError
-from ...protocol.ids import Address, AgentId, FrameworkId, TaskId
-from ...protocol.messages.agents import AcknowledgeUpdate, RegisterAgent, RunTasks
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import ContainersRecovered, LaunchContainer
-from ...protocol.messages.records import StreamRecord
-from ...protocol.messages.scheduler import Accept, AcceptGang, Subscribe, Update
-from ...protocol.messages.values import Launch, Status, Task
-from ...protocol.resources.bundle import Resources, total
-from ...protocol.resources.operations import as_declared
-from ...protocol.task_state import TERMINAL, TaskState
-from ...protocol.validation.task_queue import array_error
-from ..cluster.agents import SimAgent
-from ..cluster.cluster import SimCluster
-from ..world.trace import ABBREVIATIONS, Event, abbreviated
-from ..world.world import InvariantViolation, World
+from mesos_actor.actors.agent_parts.arrays import with_stand_ins
+from mesos_actor.actors.agent_parts.workload import TaskRun as AgentRun
+from mesos_actor.actors.agent_parts.workload import acknowledged_streams
+from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.framework_parts.driver import FrameworkActor
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.master import Master
+from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
+from mesos_actor.protocol import arrays
+from mesos_actor.protocol.errors import DiskFull, InternalError
+from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, TaskId
+from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, RegisterAgent, RunTasks
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ContainersRecovered, LaunchContainer
+from mesos_actor.protocol.messages.records import StreamRecord
+from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Subscribe, Update
+from mesos_actor.protocol.messages.values import Launch, Status, Task
+from mesos_actor.protocol.resources.bundle import Resources, total
+from mesos_actor.protocol.resources.operations import as_declared
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.protocol.validation.task_queue import array_error
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.trace import ABBREVIATIONS, Event, abbreviated
+from mesos_actor.simulation.world.world import InvariantViolation, World
 
 LOOK_AT_ALL_EVERY = 50
 """Number of master timer events between full checks of its tables."""

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 from itertools import islice
 
-from ...actors.leader_state.entries import TaskEntry
-from ...actors.master import Master
-from ...actors.master_parts.membership.history import SAME_CLOCK_US
-from ...features.history.shell.store import TASKS
-from ...features.history.usage import MAX_MESSAGE_CHARS
-from ...protocol.ids import ContainerId, FrameworkId, TaskId
-from ...protocol.messages.agents import AcknowledgeUpdate, Pong, RegisterAgent
-from ...protocol.messages.containers import ContainersRecovered
-from ...protocol.messages.history import HistoryConfirmed, HistoryRows, ReportHistory, TaskHistory
-from ...protocol.messages.registry import Committed, FrameworkRecord, key_of
-from ...protocol.messages.scheduler import Update
-from ...protocol.messages.values import TaskReport
-from ...protocol.task_state import TERMINAL
-from ..cluster.agents import SimAgent
-from ..cluster.cluster import SimCluster
-from ..cluster.masters import SimMaster
-from ..world.trace import Event
-from .base import ClusterInvariant
+from mesos_actor.actors.leader_state.entries import TaskEntry
+from mesos_actor.actors.master import Master
+from mesos_actor.actors.master_parts.membership.history import SAME_CLOCK_US
+from mesos_actor.features.history.shell.store import TASKS
+from mesos_actor.features.history.usage import MAX_MESSAGE_CHARS
+from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId
+from mesos_actor.protocol.messages.agents import AcknowledgeUpdate, Pong, RegisterAgent
+from mesos_actor.protocol.messages.containers import ContainersRecovered
+from mesos_actor.protocol.messages.history import HistoryConfirmed, HistoryRows, ReportHistory, TaskHistory
+from mesos_actor.protocol.messages.registry import Committed, FrameworkRecord, key_of
+from mesos_actor.protocol.messages.scheduler import Update
+from mesos_actor.protocol.messages.values import TaskReport
+from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.simulation.checks.base import ClusterInvariant
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.masters import SimMaster
+from mesos_actor.simulation.world.trace import Event
 
 ROUNDING_MS = 100
 """The tolerance for each task: every charge is rounded down to a millisecond."""

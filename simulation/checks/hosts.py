@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from ...features.jobs.batch.output_names import result_path
-from ...features.jobs.service.scheduler import Service
-from ...features.results.shell.store import ResultStore
-from ...protocol.environment import INDEX
-from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, id_number, node_of
-from ...protocol.messages.agents import KillTask, RunTasks, ShutdownFramework, Vacated
-from ...protocol.messages.base import Message
-from ...protocol.messages.checkpoints import ROLE as CHECKPOINTS
-from ...protocol.messages.containers import LaunchContainer, ReadFile
-from ...protocol.messages.scheduler import Subscribed, Teardown, Update
-from ...protocol.messages.values import Command
-from ...protocol.ownership import DRAIN, TRUSTED
-from ...protocol.task_state import TaskState
-from ..cluster.agents import SimAgent
-from ..cluster.cluster import SimCluster
-from ..world.trace import Event
-from .base import ClusterInvariant, TaskKey, tasks_in
+from mesos_actor.features.jobs.batch.output_names import result_path
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.results.shell.store import ResultStore
+from mesos_actor.protocol.environment import INDEX
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, id_number, node_of
+from mesos_actor.protocol.messages.agents import KillTask, RunTasks, ShutdownFramework, Vacated
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.checkpoints import ROLE as CHECKPOINTS
+from mesos_actor.protocol.messages.containers import LaunchContainer, ReadFile
+from mesos_actor.protocol.messages.scheduler import Subscribed, Teardown, Update
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.ownership import DRAIN, TRUSTED
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.checks.base import ClusterInvariant, TaskKey, tasks_in
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.trace import Event
 
 NOT_HERE = (TaskState.DROPPED, TaskState.ERROR)
 

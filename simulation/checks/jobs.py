@@ -5,29 +5,29 @@ from __future__ import annotations
 
 from collections import Counter
 
-from ...actors.agent_parts.workload import TaskRun
-from ...actors.leader_state.entries import FrameworkEntry
-from ...actors.leader_term import LeaderTerm
-from ...features.commands.runs import CommandRun
-from ...features.jobs.cron import SCHEDULED_TIME
-from ...features.jobs.hosting.dormancy import DormantJobs
-from ...features.jobs.hosting.log import JobLog
-from ...features.jobs.hosting.processes import SchedulerProcesses
-from ...features.jobs.hosting.submission import read_state
-from ...features.jobs.service.scheduler import Service
-from ...features.jobs.summary import CRON_LABEL
-from ...protocol.ids import AgentId, ContainerId, FrameworkId, TaskId, is_sidecar
-from ...protocol.messages.agents import KillTask
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import ReleaseRestored
-from ...protocol.messages.containers import KillContainer, LaunchContainer, TaskSampled
-from ...protocol.messages.jobs import ReportProgress, ScaleDecision, SubmitJob, WriteJob
-from ...protocol.messages.scheduler import Accept, AcceptGang, EditTemplates, Subscribe
-from ...protocol.task_state import TaskState
-from ..cluster.cluster import SimCluster
-from ..cluster.sample_frameworks import JOB, CommandRecord, CommandUser
-from ..world.trace import Event
-from .base import AGENT, ClusterInvariant, TaskKey, tasks_of
+from mesos_actor.actors.agent_parts.workload import TaskRun
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.commands.runs import CommandRun
+from mesos_actor.features.jobs.cron import SCHEDULED_TIME
+from mesos_actor.features.jobs.hosting.dormancy import DormantJobs
+from mesos_actor.features.jobs.hosting.log import JobLog
+from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
+from mesos_actor.features.jobs.hosting.submission import read_state
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.summary import CRON_LABEL
+from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId, TaskId, is_sidecar
+from mesos_actor.protocol.messages.agents import KillTask
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import ReleaseRestored
+from mesos_actor.protocol.messages.containers import KillContainer, LaunchContainer, TaskSampled
+from mesos_actor.protocol.messages.jobs import ReportProgress, ScaleDecision, SubmitJob, WriteJob
+from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, EditTemplates, Subscribe
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant, TaskKey, tasks_of
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.sample_frameworks import JOB, CommandRecord, CommandUser
+from mesos_actor.simulation.world.trace import Event
 
 CLOCK_TOLERANCE = 0.9
 """The share of a delay that must pass in true time: an agent's clock may run fast."""

@@ -6,21 +6,21 @@ from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 
-from ...actors.actor import SECOND_US
-from ...actors.agent import Agent
-from ...actors.agent_parts.workload import TaskRun
-from ...actors.master import Master
-from ...protocol.ids import FrameworkId, OfferId, TaskId
-from ...protocol.messages.agents import Registered, RunTasks
-from ...protocol.messages.containers import ContainerExited, FilesSynced, LaunchContainer
-from ...protocol.messages.executors import LaunchTasks
-from ...protocol.messages.scheduler import Decline, Offers, Update
-from ...protocol.messages.values import Demand
-from ...protocol.task_state import TaskState
-from ..cluster.agents import SimAgent
-from ..cluster.cluster import SimCluster
-from ..world.trace import Event
-from .base import AGENT, ClusterInvariant, TaskKey, tasks_in
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.agent import Agent
+from mesos_actor.actors.agent_parts.workload import TaskRun
+from mesos_actor.actors.master import Master
+from mesos_actor.protocol.ids import FrameworkId, OfferId, TaskId
+from mesos_actor.protocol.messages.agents import Registered, RunTasks
+from mesos_actor.protocol.messages.containers import ContainerExited, FilesSynced, LaunchContainer
+from mesos_actor.protocol.messages.executors import LaunchTasks
+from mesos_actor.protocol.messages.scheduler import Decline, Offers, Update
+from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant, TaskKey, tasks_in
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.trace import Event
 
 LOOK_EVERY_US = 5_000_000
 """Interval between starvation checks."""

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ...protocol.messages.hosts import CallProvider
-from ...protocol.messages.registry import Committed, PoolRecord
-from ..cluster.cluster import SimCluster
-from ..world.trace import Event
-from .base import ClusterInvariant
+from mesos_actor.protocol.messages.hosts import CallProvider
+from mesos_actor.protocol.messages.registry import Committed, PoolRecord
+from mesos_actor.simulation.checks.base import ClusterInvariant
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.trace import Event
 
 
 class PoolsAreSafe(ClusterInvariant):

@@ -7,13 +7,21 @@ import math
 import re
 from collections.abc import Iterator
 
-from ...actors.actor import SECOND_US
-from ...actors.leader_state.cluster_state import ClusterState
-from ...protocol.ids import OperationId
-from ...protocol.messages.access import HttpSecret
-from ...protocol.messages.base import Message
-from ...protocol.messages.raft import Appended, AppendEntries, ChangeMasters, ChunkTaken, InstallChunk, TakeOver, Vote
-from ...protocol.messages.registry import (
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.access import HttpSecret
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.raft import (
+    Appended,
+    AppendEntries,
+    ChangeMasters,
+    ChunkTaken,
+    InstallChunk,
+    TakeOver,
+    Vote,
+)
+from mesos_actor.protocol.messages.registry import (
     AddHttpSecrets,
     Committed,
     HttpSecretRecord,
@@ -22,12 +30,12 @@ from ...protocol.messages.registry import (
     Leading,
     Propose,
 )
-from ...raft.registry_records import RegistryState
-from ...raft.state_machine import decode_proposal, disks_named_in
-from ..cluster.cluster import SimCluster
-from ..cluster.masters import SimMaster
-from ..world.trace import Event
-from .base import ClusterInvariant
+from mesos_actor.raft.registry_records import RegistryState
+from mesos_actor.raft.state_machine import decode_proposal, disks_named_in
+from mesos_actor.simulation.checks.base import ClusterInvariant
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.masters import SimMaster
+from mesos_actor.simulation.world.trace import Event
 
 COMPARE_EVERY_US = 10 * SECOND_US
 _LISTS = re.compile(b"FoundCluster|ChangeMembers")

@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections import Counter
 from typing import ClassVar
 
-from ...actors.agent_parts.workload import TaskRun
-from ...actors.inspection.consumption import consumption
-from ...actors.leader_state.entries import FrameworkEntry, TaskEntry
-from ...actors.leader_state.offer_table import Outstanding
-from ...actors.master import Master
-from ...actors.scheduling import Claim
-from ...protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
-from ...protocol.ids import FrameworkId, address, host_of, is_sidecar
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
-from ...protocol.messages.jobs import PARENT_LABEL, WORKERS_LABEL
-from ...protocol.messages.scheduler import Accept, AcceptGang
-from ...protocol.priorities import REVOCABLE_LABEL, min_tasks_of
-from ...protocol.resources.bundle import MIB, MILLI, total
-from ...protocol.validation.quotas import lineage
-from ..cluster.cluster import SimCluster
-from ..world.trace import Event
-from .base import AGENT, MANY, ClusterInvariant, tasks_of
+from mesos_actor.actors.agent_parts.workload import TaskRun
+from mesos_actor.actors.inspection.consumption import consumption
+from mesos_actor.actors.leader_state.entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.offer_table import Outstanding
+from mesos_actor.actors.master import Master
+from mesos_actor.actors.scheduling import Claim
+from mesos_actor.protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
+from mesos_actor.protocol.ids import FrameworkId, address, host_of, is_sidecar
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
+from mesos_actor.protocol.messages.jobs import PARENT_LABEL, WORKERS_LABEL
+from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang
+from mesos_actor.protocol.priorities import REVOCABLE_LABEL, min_tasks_of
+from mesos_actor.protocol.resources.bundle import MIB, MILLI, total
+from mesos_actor.protocol.validation.quotas import lineage
+from mesos_actor.simulation.checks.base import AGENT, MANY, ClusterInvariant, tasks_of
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.trace import Event
 
 
 def role_consumption(master: Master) -> dict[str, Counter[str]]:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 
-from ...actors.agent_parts.workload import TaskRun
-from ...actors.leader_state.entries import TaskEntry
-from ...actors.master import Master
-from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, Term
-from ...protocol.messages.agents import RegisterAgent, RunTasks
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import (
+from mesos_actor.actors.agent_parts.workload import TaskRun
+from mesos_actor.actors.leader_state.entries import TaskEntry
+from mesos_actor.actors.master import Master
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, Term
+from mesos_actor.protocol.messages.agents import RegisterAgent, RunTasks
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     LaunchContainer,
@@ -18,14 +18,14 @@ from ...protocol.messages.containers import (
     StartCheck,
     UpdateContainer,
 )
-from ...protocol.messages.executors import LaunchTasks
-from ...protocol.messages.scheduler import Accept, ExecutorLost, Update
-from ...protocol.messages.values import GENERAL, HEALTH, READINESS, Check, Status
-from ...protocol.resources.bundle import Resources
-from ...protocol.task_state import TERMINAL, Source, TaskState
-from ..cluster.cluster import SimCluster
-from ..world.trace import Event
-from .base import AGENT, ClusterInvariant, TaskKey, tasks_in, tasks_of
+from mesos_actor.protocol.messages.executors import LaunchTasks
+from mesos_actor.protocol.messages.scheduler import Accept, ExecutorLost, Update
+from mesos_actor.protocol.messages.values import GENERAL, HEALTH, READINESS, Check, Status
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TERMINAL, Source, TaskState
+from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant, TaskKey, tasks_in, tasks_of
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.trace import Event
 
 
 class HealthFollowsProbes(ClusterInvariant):

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from ...features.jobs.service.copies import Copy
-from ...features.jobs.service.scheduler import Service
-from ...features.jobs.service.state import ServiceState, part_of
-from ...features.jobs.service.version import MAIN
-from ...protocol.ids import AgentId, FrameworkId, TaskId
-from ...protocol.messages.base import Message
-from ...protocol.messages.hosts import InverseOffers
-from ...protocol.messages.scheduler import Acknowledge, Kill, Subscribe, Update
-from ...protocol.task_state import TaskState
-from ..cluster.cluster import SimCluster
-from .base import ClusterInvariant, TaskKey
+from mesos_actor.features.jobs.service.copies import Copy
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.service.state import ServiceState, part_of
+from mesos_actor.features.jobs.service.version import MAIN
+from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.hosts import InverseOffers
+from mesos_actor.protocol.messages.scheduler import Acknowledge, Kill, Subscribe, Update
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.checks.base import ClusterInvariant, TaskKey
+from mesos_actor.simulation.cluster.cluster import SimCluster
 
 
 class UpdatesMakeNothingWorse(ClusterInvariant):

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ...features.user_actors.frames import PROGRAM, WireCall
-from ...features.user_actors.supervisor import ActorSupervisor
-from ...features.user_actors.worker import Incarnation
-from ..cluster.cluster import SimCluster
-from ..world.world import InvariantViolation
+from mesos_actor.features.user_actors.frames import PROGRAM, WireCall
+from mesos_actor.features.user_actors.supervisor import ActorSupervisor
+from mesos_actor.features.user_actors.worker import Incarnation
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.world import InvariantViolation
 
 Life = tuple[str, str]
 """An actor's name and the `life` in its task ids."""

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from ...actors.agent_parts.workload import TaskRun
-from ...features.jobs.service.scheduler import Service
-from ...protocol.messages.base import Message
-from ...protocol.messages.checkpoints import ROLE as CHECKPOINTS
-from ...protocol.messages.containers import ContainerExited, LaunchContainer
-from ...protocol.messages.operations import ApplyOperations, OperationUpdate, TendVolume, VolumeDirectory
-from ...protocol.messages.values import RLimit
-from ...protocol.resources.bundle import Resources
-from ..cluster.agents import SimAgent
-from ..cluster.cluster import SimCluster
-from ..world.trace import Event
-from .base import AGENT, ClusterInvariant
+from mesos_actor.actors.agent_parts.workload import TaskRun
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.checkpoints import ROLE as CHECKPOINTS
+from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
+from mesos_actor.protocol.messages.operations import ApplyOperations, OperationUpdate, TendVolume, VolumeDirectory
+from mesos_actor.protocol.messages.values import RLimit
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.trace import Event
 
 Key = tuple[str, str, str]
 """The machine, role and id of a volume."""

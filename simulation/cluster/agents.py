@@ -8,25 +8,27 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
-from ...actors.agent import Agent
-from ...actors.agent_parts.workload import TaskRun
-from ...actors.executor import Executor, ExecutorActor
-from ...actors.settings import AgentSettings
-from ...features.history.accountant import Accountant
-from ...features.mesos_api.http_agent import AgentApis
-from ...features.results.saver import Saver
-from ...features.results.workdirs import WorkdirRelay
-from ...isolation.checks.port import ChecksPort
-from ...isolation.disk.fullness import Space
-from ...protocol import environment
-from ...protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, TaskId
-from ...protocol.messages.containers import LaunchContainer, StartCheck
-from ...protocol.messages.exec_sessions import SendSignal
-from ...protocol.messages.hosts import StopHost
-from ...protocol.messages.operations import VolumeDirectory
-from ...protocol.messages.records import Location
-from ...protocol.messages.values import ExecutorInfo, Task
-from ..world.agent_ports import (
+from mesos_actor.actors.agent import Agent
+from mesos_actor.actors.agent_parts.workload import TaskRun
+from mesos_actor.actors.executor import Executor, ExecutorActor
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.features.history.accountant import Accountant
+from mesos_actor.features.mesos_api.http_agent import AgentApis
+from mesos_actor.features.results.saver import Saver
+from mesos_actor.features.results.workdirs import WorkdirRelay
+from mesos_actor.isolation.checks.port import ChecksPort
+from mesos_actor.isolation.disk.fullness import Space
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, TaskId
+from mesos_actor.protocol.messages.containers import LaunchContainer, StartCheck
+from mesos_actor.protocol.messages.exec_sessions import SendSignal
+from mesos_actor.protocol.messages.hosts import StopHost
+from mesos_actor.protocol.messages.operations import VolumeDirectory
+from mesos_actor.protocol.messages.records import Location
+from mesos_actor.protocol.messages.values import ExecutorInfo, Task
+from mesos_actor.simulation.cluster.http_executor import NATIVE_PROGRAM, PROGRAM, HttpExecutor, NativeExecutor
+from mesos_actor.simulation.cluster.task_threads import SimCallbackHost
+from mesos_actor.simulation.world.agent_ports import (
     Arrival,
     FakeDisk,
     FakeExec,
@@ -37,16 +39,14 @@ from ..world.agent_ports import (
     Probes,
     passes_by_default,
 )
-from ..world.checkpoints import FakeCheckpoints
-from ..world.commands import Run, run_of
-from ..world.containers import FakeContainerizer, FakeSandbox, FakeSync, Fate, Survivors
-from ..world.faults import ISOLATION
-from ..world.health import FakeHealth, MachineHealth
-from ..world.host import Host
-from ..world.http import FakeFiles, FakeHostLoad, FakeHttp, FakeLibprocess
-from ..world.world import World
-from .http_executor import NATIVE_PROGRAM, PROGRAM, HttpExecutor, NativeExecutor
-from .task_threads import SimCallbackHost
+from mesos_actor.simulation.world.checkpoints import FakeCheckpoints
+from mesos_actor.simulation.world.commands import Run, run_of
+from mesos_actor.simulation.world.containers import FakeContainerizer, FakeSandbox, FakeSync, Fate, Survivors
+from mesos_actor.simulation.world.faults import ISOLATION
+from mesos_actor.simulation.world.health import FakeHealth, MachineHealth
+from mesos_actor.simulation.world.host import Host
+from mesos_actor.simulation.world.http import FakeFiles, FakeHostLoad, FakeHttp, FakeLibprocess
+from mesos_actor.simulation.world.world import World
 
 DISK_BYTES = 100 << 30
 """Disk size of a simulated machine."""

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 
-from ...actors.actor import Actor, Context, handles
-from ...protocol.ids import Address, OperationId, Role
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import QueryResult, SetRoleWeight
-from ...protocol.messages.raft import ReadRegistry, RegistryPiece, TransferLeadership
-from ...protocol.messages.registry import WeightRecord
-from ...protocol.messages.scheduler import OperationResult, Refused
-from ...raft.backup import decode_backup
-from ..linearizability import Call, contradiction
-from ..world.world import World
-from .intruder import INTRUDER, Intruder
-from .masters import SimMaster, registry_of
+from mesos_actor.actors.actor import Actor, Context, handles
+from mesos_actor.protocol.ids import Address, OperationId, Role
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import QueryResult, SetRoleWeight
+from mesos_actor.protocol.messages.raft import ReadRegistry, RegistryPiece, TransferLeadership
+from mesos_actor.protocol.messages.registry import WeightRecord
+from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
+from mesos_actor.raft.backup import decode_backup
+from mesos_actor.simulation.cluster.intruder import INTRUDER, Intruder
+from mesos_actor.simulation.cluster.masters import SimMaster, registry_of
+from mesos_actor.simulation.linearizability import Call, contradiction
+from mesos_actor.simulation.world.world import World
 
 ROLES = tuple(Role(name) for name in ("red", "green", "blue"))
 INITIAL = 0

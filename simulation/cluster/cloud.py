@@ -8,14 +8,14 @@ from collections.abc import Callable
 import msgspec
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ...protocol.ids import Address, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.hosts import CallProvider, Pool, ProviderAnswer
-from ...protocol.ownership import LOCAL
-from ...protocol.ports import BasePort
-from ..world.world import World
-from .agents import SimAgent
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.hosts import CallProvider, Pool, ProviderAnswer
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.world.world import World
 
 
 class Weather(msgspec.Struct):

@@ -21,40 +21,40 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar, overload
 
-from ...actors.actor import SECOND_US
-from ...actors.executor import Executor
-from ...actors.framework import Framework
-from ...actors.leader_state.failures import LeaderFailures
-from ...actors.leader_state.master_process import MasterProcess
-from ...actors.master import Master
-from ...actors.scheduling import SchedulerCore
-from ...actors.settings import AgentSettings, MasterSettings
-from ...features.extensions import MASTER_EXTENSIONS
-from ...features.history.shell.port import Retention
-from ...features.pools.survey import describe_host
-from ...features.user_actors.api import checked_name
-from ...features.user_actors.supervisor import NamespaceSpec
-from ...protocol.errors import ConfigError
-from ...protocol.ids import AgentId, ContainerId, FrameworkId, Node, TaskId
-from ...protocol.resources.bundle import Attributes, Resources
-from ...protocol.task_state import TaskState
-from ...raft.node_settings import NodeSettings
-from ..judge.promises import Breach
-from ..judge.record import Guest, Process, Record
-from ..judge.unfit import find_unfit_jobs
-from ..judge.verdict import judge
-from ..world.host import Host
-from ..world.machine import Disk
-from ..world.world import InvariantViolation, NotReached, World
-from .agents import Runs, SimAgent, SimExecutors
-from .clients import Clients, History
-from .cloud import FakeProviders, Instance, SimCloud
-from .fault_builder import Faults
-from .frameworks import SimFramework
-from .masters import SimMaster
-from .play import Play
-from .user_actors import SimActors, SimProgram
-from .workload import AnyStep
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.executor import Executor
+from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.leader_state.failures import LeaderFailures
+from mesos_actor.actors.leader_state.master_process import MasterProcess
+from mesos_actor.actors.master import Master
+from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.settings import AgentSettings, MasterSettings
+from mesos_actor.features.extensions import MASTER_EXTENSIONS
+from mesos_actor.features.history.shell.port import Retention
+from mesos_actor.features.pools.survey import describe_host
+from mesos_actor.features.user_actors.api import checked_name
+from mesos_actor.features.user_actors.supervisor import NamespaceSpec
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId, Node, TaskId
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.raft.node_settings import NodeSettings
+from mesos_actor.simulation.cluster.agents import Runs, SimAgent, SimExecutors
+from mesos_actor.simulation.cluster.clients import Clients, History
+from mesos_actor.simulation.cluster.cloud import FakeProviders, Instance, SimCloud
+from mesos_actor.simulation.cluster.fault_builder import Faults
+from mesos_actor.simulation.cluster.frameworks import SimFramework
+from mesos_actor.simulation.cluster.masters import SimMaster
+from mesos_actor.simulation.cluster.play import Play
+from mesos_actor.simulation.cluster.user_actors import SimActors, SimProgram
+from mesos_actor.simulation.cluster.workload import AnyStep
+from mesos_actor.simulation.judge.promises import Breach
+from mesos_actor.simulation.judge.record import Guest, Process, Record
+from mesos_actor.simulation.judge.unfit import find_unfit_jobs
+from mesos_actor.simulation.judge.verdict import judge
+from mesos_actor.simulation.world.host import Host
+from mesos_actor.simulation.world.machine import Disk
+from mesos_actor.simulation.world.world import InvariantViolation, NotReached, World
 
 F = TypeVar("F", bound=Framework)
 

@@ -10,14 +10,14 @@ from typing import Any
 import hypothesis
 from hypothesis.errors import InvalidArgument
 
-from ...actors.executor import Executor
-from ...actors.framework import Framework
-from ...protocol.messages.values import Status
-from ...protocol.ownership import DRAIN, PREEMPTION
-from ...protocol.task_state import TERMINAL, Reason, TaskState
-from ..world.callbacks import Callback
-from ..world.faults import RandomFaults
-from .cluster import SimCluster
+from mesos_actor.actors.executor import Executor
+from mesos_actor.actors.framework import Framework
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.ownership import DRAIN, PREEMPTION
+from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.callbacks import Callback
+from mesos_actor.simulation.world.faults import RandomFaults
 
 RARITY = {
     "scheduler": {

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from ...actors.actor import SECOND_US
-from ...protocol.ids import OperationId
-from ...protocol.messages.clients import KillByOperator
-from ...protocol.messages.hosts import ChangeMaintenance, MachineId, MaintenanceWindow
-from ...protocol.messages.operations import ChangeResources
-from ...protocol.messages.values import Unavailability
-from ...protocol.resources.bundle import Resources, total
-from ...protocol.resources.operations import destroy_volume, unreserve
-from ..world import faults
-from . import workload
-from .agents import FAULT_VARIABLE, SimAgent
-from .cluster import SimCluster
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.clients import KillByOperator
+from mesos_actor.protocol.messages.hosts import ChangeMaintenance, MachineId, MaintenanceWindow
+from mesos_actor.protocol.messages.operations import ChangeResources
+from mesos_actor.protocol.messages.values import Unavailability
+from mesos_actor.protocol.resources.bundle import Resources, total
+from mesos_actor.protocol.resources.operations import destroy_volume, unreserve
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.agents import FAULT_VARIABLE, SimAgent
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world import faults
 
 RIVAL = "rival"
 """The user, and the prefix of the role, for whom tasks are preempted."""

@@ -5,17 +5,17 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from ...actors.actor import SECOND_US
-from ...actors.framework import Framework
-from ...protocol.errors import ConfigError
-from ..world import faults
-from ..world.faults import LAUNCH_FATES, AnyFault, LaunchFate
-from ..world.host import Host
-from ..world.plan import SeededPlan, with_hosts
-from ..world.world import World
-from .agents import SimAgent
-from .frameworks import SimFramework
-from .masters import SimMaster
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.framework import Framework
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.frameworks import SimFramework
+from mesos_actor.simulation.cluster.masters import SimMaster
+from mesos_actor.simulation.world import faults
+from mesos_actor.simulation.world.faults import LAUNCH_FATES, AnyFault, LaunchFate
+from mesos_actor.simulation.world.host import Host
+from mesos_actor.simulation.world.plan import SeededPlan, with_hosts
+from mesos_actor.simulation.world.world import World
 
 Who = str | Host | SimMaster | SimAgent | SimFramework | Framework
 """A host's name, `master-0` or `master0`, or what runs on it."""

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Generic
 
-from ...actors.callback_names import provide
-from ...actors.executor_class import simulate_executors
-from ...actors.framework import Framework
-from ...actors.framework_parts.driver import FrameworkActor
-from ...protocol.ids import Address, FrameworkId
-from ...protocol.messages.values import Status
-from ...protocol.task_state import TaskState
-from ..world.callbacks import Callback
-from ..world.world import World
-from .agents import SimExecutors
-from .task_threads import SimCallbackHost
+from mesos_actor.actors.callback_names import provide
+from mesos_actor.actors.executor_class import simulate_executors
+from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.framework_parts.driver import FrameworkActor
+from mesos_actor.protocol.ids import Address, FrameworkId
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.cluster.agents import SimExecutors
+from mesos_actor.simulation.cluster.task_threads import SimCallbackHost
+from mesos_actor.simulation.world.callbacks import Callback
+from mesos_actor.simulation.world.world import World
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar

@@ -8,14 +8,14 @@ import itertools
 import zlib
 from collections.abc import Callable
 
-from ...features.mesos_api.conversion.translation import Json
-from ...features.mesos_api.encoding.codec import read_protobuf, write_protobuf
-from ...protocol import environment
-from ...protocol.ids import FrameworkId, Principal, TaskId
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.http import HttpRequest, PeerGone
-from ..world.http import Exchange, FakeHttp
-from ..world.schedule import Schedule
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.encoding.codec import read_protobuf, write_protobuf
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.ids import FrameworkId, Principal, TaskId
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.http import HttpRequest, PeerGone
+from mesos_actor.simulation.world.http import Exchange, FakeHttp
+from mesos_actor.simulation.world.schedule import Schedule
 
 PROGRAM = "http-executor"
 STEP_US = 100_000

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from ...protocol.ids import (
+from mesos_actor.protocol.ids import (
     Address,
     AgentId,
     ExecutorId,
@@ -27,9 +27,9 @@ from ...protocol.ids import (
     UpdateId,
     framework_id,
 )
-from ...protocol.messages.agents import KillTask, ShutdownFramework
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import (
+from mesos_actor.protocol.messages.agents import KillTask, ShutdownFramework
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import (
     Instruct,
     KillByOperator,
     MarkAgentGone,
@@ -37,9 +37,9 @@ from ...protocol.messages.clients import (
     QueryResult,
     SetRoleWeight,
 )
-from ...protocol.messages.raft import TransferLeadership
-from ...protocol.messages.registry import AdmitFramework, Propose, RemoveFramework
-from ...protocol.messages.scheduler import (
+from mesos_actor.protocol.messages.raft import TransferLeadership
+from mesos_actor.protocol.messages.registry import AdmitFramework, Propose, RemoveFramework
+from mesos_actor.protocol.messages.scheduler import (
     Accept,
     Acknowledge,
     Decline,
@@ -53,11 +53,11 @@ from ...protocol.messages.scheduler import (
     Unsubscribe,
     Update,
 )
-from ...protocol.messages.values import Command, FrameworkInfo, Launch, Task
-from ...protocol.ports import Outlet
-from ...protocol.resources.bundle import Resources
-from ..world.world import World
-from .masters import SimMaster, registry_of
+from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Launch, Task
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.simulation.cluster.masters import SimMaster, registry_of
+from mesos_actor.simulation.world.world import World
 
 INTRUDER = Principal("intruder")
 MARK = "intruded"

@@ -11,31 +11,31 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple, TypeVar, cast
 
-from ...actors.built_in_framework import BuiltInFramework
-from ...actors.master import Master
-from ...features.history.shell.port import HistoryPort, Retention
-from ...features.job_extensions import load_schedulers
-from ...features.jobs.hosting.runner import SchedulerRunner
-from ...features.jobs.shell.cron_schedule import CronSchedule
-from ...features.results.shell.port import ResultsPort
-from ...isolation.disk.fullness import Space
-from ...protocol.ids import Address, Node, Principal, Term, address, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
-from ...protocol.ownership import LOCAL
-from ...protocol.ports import BasePort, Outlet
-from ...raft.backup import Backup, digest
-from ...raft.log import Identity, read_identity
-from ...raft.memory_files import MemoryFiles
-from ...raft.node import RegistryPort
-from ...raft.node_settings import NodeSettings
-from ...raft.offline import import_files
-from ...raft.open_directory import Start, names_of
-from ...raft.replica import Replica
-from ..world.agent_ports import FakeDisk
-from ..world.host import Host
-from ..world.world import World
-from .agents import DISK_BYTES, look_at_disk
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.actors.master import Master
+from mesos_actor.features.history.shell.port import HistoryPort, Retention
+from mesos_actor.features.job_extensions import load_schedulers
+from mesos_actor.features.jobs.hosting.runner import SchedulerRunner
+from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
+from mesos_actor.features.results.shell.port import ResultsPort
+from mesos_actor.isolation.disk.fullness import Space
+from mesos_actor.protocol.ids import Address, Node, Principal, Term, address, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ports import BasePort, Outlet
+from mesos_actor.raft.backup import Backup, digest
+from mesos_actor.raft.log import Identity, read_identity
+from mesos_actor.raft.memory_files import MemoryFiles
+from mesos_actor.raft.node import RegistryPort
+from mesos_actor.raft.node_settings import NodeSettings
+from mesos_actor.raft.offline import import_files
+from mesos_actor.raft.open_directory import Start, names_of
+from mesos_actor.raft.replica import Replica
+from mesos_actor.simulation.cluster.agents import DISK_BYTES, look_at_disk
+from mesos_actor.simulation.world.agent_ports import FakeDisk
+from mesos_actor.simulation.world.host import Host
+from mesos_actor.simulation.world.world import World
 
 T = TypeVar("T")
 OTHER_KINDS = load_schedulers()

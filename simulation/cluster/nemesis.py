@@ -20,17 +20,17 @@ import random
 from collections.abc import Hashable
 from typing import Literal
 
-from ...actors.actor import SECOND_US
-from ...protocol.errors import ConfigError
-from ...protocol.ids import Address, node_of
-from ...protocol.messages.agents import RunTasks
-from ..world import faults
-from ..world.faults import DISK, ISOLATION, SOMETIMES, Counted, Key, RandomFaults, Timed
-from ..world.host import Host
-from ..world.trace import HUMBLE, Event
-from ..world.world import World
-from .cluster import SimCluster
-from .evictions import reserved_by_frameworks
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import Address, node_of
+from mesos_actor.protocol.messages.agents import RunTasks
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.evictions import reserved_by_frameworks
+from mesos_actor.simulation.world import faults
+from mesos_actor.simulation.world.faults import DISK, ISOLATION, SOMETIMES, Counted, Key, RandomFaults, Timed
+from mesos_actor.simulation.world.host import Host
+from mesos_actor.simulation.world.trace import HUMBLE, Event
+from mesos_actor.simulation.world.world import World
 
 HostKind = Literal["master", "agent", "framework", "executor", "program"]
 

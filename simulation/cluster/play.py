@@ -9,35 +9,35 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from ...actors.sharing.teams import teams_of
-from ...protocol.errors import ConfigError
-from ...protocol.ids import FrameworkId, OperationId, Principal, Role, TaskId, node_of
-from ...protocol.messages.access import AccessRule, ApplyTeams, ChangeAccess, PutSecret, SecretValue, Teams
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import KillByOperator, Query, ReleaseRestored, SetRoleWeight
-from ...protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
-from ...protocol.messages.raft import TransferLeadership
-from ...protocol.messages.scheduler import Teardown
-from ...protocol.validation.access import digest_of
-from ...protocol.validation.quotas import updated
-from ...raft.backup import Backup
-from ..world.schedule import START_US
-from . import workload
-from .agents import SimAgent
-from .clients import RegistryUser
-from .frameworks import SimFramework
-from .interfaces.user import InterfaceUser
-from .intruder import Intruder
-from .masters import SimMaster
-from .play_hosts import Hosts
-from .play_jobs import Jobs, check_job
-from .sample_frameworks import CommandUser, OfferHolder, Reserver, SampleFramework, Worker
-from .stage import Stage
-from .workload import AnyStep
+from mesos_actor.actors.sharing.teams import teams_of
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal, Role, TaskId, node_of
+from mesos_actor.protocol.messages.access import AccessRule, ApplyTeams, ChangeAccess, PutSecret, SecretValue, Teams
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import KillByOperator, Query, ReleaseRestored, SetRoleWeight
+from mesos_actor.protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
+from mesos_actor.protocol.messages.raft import TransferLeadership
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.validation.access import digest_of
+from mesos_actor.protocol.validation.quotas import updated
+from mesos_actor.raft.backup import Backup
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.clients import RegistryUser
+from mesos_actor.simulation.cluster.frameworks import SimFramework
+from mesos_actor.simulation.cluster.interfaces.user import InterfaceUser
+from mesos_actor.simulation.cluster.intruder import Intruder
+from mesos_actor.simulation.cluster.masters import SimMaster
+from mesos_actor.simulation.cluster.play_hosts import Hosts
+from mesos_actor.simulation.cluster.play_jobs import Jobs, check_job
+from mesos_actor.simulation.cluster.sample_frameworks import CommandUser, OfferHolder, Reserver, SampleFramework, Worker
+from mesos_actor.simulation.cluster.stage import Stage
+from mesos_actor.simulation.cluster.workload import AnyStep
+from mesos_actor.simulation.world.schedule import START_US
 
 if TYPE_CHECKING:
-    from .interfaces.slurm_user import SlurmUser
-    from .sample_actors import ActorUser
+    from mesos_actor.simulation.cluster.interfaces.slurm_user import SlurmUser
+    from mesos_actor.simulation.cluster.sample_actors import ActorUser
 
 
 class Play:
@@ -119,7 +119,9 @@ class Play:
             if isinstance(step, workload.RunJob) and (program := self._jobs.all[-1].program):
                 self.frameworks.append(program)
         elif isinstance(step, workload.OfVisitors):
-            from .visits.play import start_visit  # most workloads need none of the commands' code
+            from mesos_actor.simulation.cluster.visits.play import (
+                start_visit,  # most workloads need none of the commands' code
+            )
 
             start_visit(self._sim, self._jobs, step)
         elif isinstance(step, workload.OfHosts):
@@ -138,23 +140,23 @@ class Play:
         """Each interface is imported at its first use, since most workloads need none."""
         match step:
             case workload.KeepSchedule():
-                from .interfaces.cron_user import CronUser
+                from mesos_actor.simulation.cluster.interfaces.cron_user import CronUser
 
                 self.interface_users.append(CronUser(self._sim, step))
             case workload.MakeCalls():
-                from .interfaces.call_user import CallUser
+                from mesos_actor.simulation.cluster.interfaces.call_user import CallUser
 
                 self.interface_users.append(CallUser(self._sim, step))
             case workload.UseMesosApi():
-                from .interfaces.mesos_user import MesosUser
+                from mesos_actor.simulation.cluster.interfaces.mesos_user import MesosUser
 
                 self.interface_users.append(MesosUser(self._sim, step))
             case workload.RunGuest():
-                from .interfaces.guests import GuestUser
+                from mesos_actor.simulation.cluster.interfaces.guests import GuestUser
 
                 self.interface_users.append(GuestUser(self._sim, step))
             case workload.Sbatch() | workload.OrderSlurmJob():
-                from .interfaces.slurm_user import SlurmUser
+                from mesos_actor.simulation.cluster.interfaces.slurm_user import SlurmUser
 
                 if self._slurm_user is None:
                     self._slurm_user = SlurmUser(self._sim)
@@ -172,7 +174,7 @@ class Play:
             case workload.RunCommands():
                 self.frameworks.append(sim.add_framework(lambda: CommandUser(step.jobs)))
             case workload.UseActors():
-                from .sample_actors import ActorUser
+                from mesos_actor.simulation.cluster.sample_actors import ActorUser
 
                 self._programs.append(ActorUser(sim.user_actors, [master.address for master in sim.masters], step))
             case workload.DoChores():

@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 
-from ...features.pools.spec import read_pool
-from ...protocol.ids import OperationId
-from ...protocol.messages import hosts
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import MarkAgentGone
-from ...protocol.messages.operations import ChangeResources, MoveVolume
-from ...protocol.messages.values import Unavailability
-from ...protocol.resources.bundle import Resources
-from ...protocol.resources.operations import reserve
-from ..world.agent_ports import passes_by_default
-from ..world.health import Spell
-from . import workload
-from .agents import SimAgent
-from .cloud import Weather
-from .stage import Stage
+from mesos_actor.features.pools.spec import read_pool
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages import hosts
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import MarkAgentGone
+from mesos_actor.protocol.messages.operations import ChangeResources, MoveVolume
+from mesos_actor.protocol.messages.values import Unavailability
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.operations import reserve
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cloud import Weather
+from mesos_actor.simulation.cluster.stage import Stage
+from mesos_actor.simulation.world.agent_ports import passes_by_default
+from mesos_actor.simulation.world.health import Spell
 
 
 class Hosts:

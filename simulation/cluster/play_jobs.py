@@ -5,25 +5,25 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from ...features.jobs.batch.scheduler import Batch
-from ...features.jobs.hosting.runner import make_scheduler
-from ...features.jobs.hosting.submission import Submission
-from ...features.jobs.service.scheduler import Service
-from ...features.jobs.shell.cron_schedule import CronSchedule
-from ...features.jobs.specs.jobs import batch_spec
-from ...features.jobs.specs.services import service_spec
-from ...protocol import instructions
-from ...protocol.environment import TASK_ID
-from ...protocol.errors import ConfigError
-from ...protocol.ids import FrameworkId, OperationId
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import Instruct
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.scheduler import Teardown
-from . import workload
-from .agents import SimAgent
-from .frameworks import SimFramework
-from .stage import Stage
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.hosting.runner import make_scheduler
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.environment import TASK_ID
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import FrameworkId, OperationId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Instruct
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.frameworks import SimFramework
+from mesos_actor.simulation.cluster.stage import Stage
 
 
 class PlayedJob:

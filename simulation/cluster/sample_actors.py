@@ -7,16 +7,16 @@ import random
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from ...actors.actor import SECOND_US
-from ...features.user_actors.api import Actor, ActorError, Answer, OutcomeUnknown, Ref
-from ...features.user_actors.client import OnAnswer
-from ...features.user_actors.frames import Location, Stop
-from ...features.user_actors.supervisor import NamespaceSpec
-from ...protocol.errors import InvalidInput, MesosActorError
-from ...protocol.ids import Address
-from ..world.world import InvariantViolation
-from .user_actors import SimActors, SimProgram
-from .workload import UseActors
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.features.user_actors.api import Actor, ActorError, Answer, OutcomeUnknown, Ref
+from mesos_actor.features.user_actors.client import OnAnswer
+from mesos_actor.features.user_actors.frames import Location, Stop
+from mesos_actor.features.user_actors.supervisor import NamespaceSpec
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError
+from mesos_actor.protocol.ids import Address
+from mesos_actor.simulation.cluster.user_actors import SimActors, SimProgram
+from mesos_actor.simulation.cluster.workload import UseActors
+from mesos_actor.simulation.world.world import InvariantViolation
 
 PACE_US = SECOND_US // 2
 PATIENCE_S = 3_600.0

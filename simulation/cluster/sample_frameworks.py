@@ -9,22 +9,22 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ...actors.built_in_framework import BuiltInFramework
-from ...actors.executor import Executor
-from ...actors.framework import Framework, command_task, executor_task
-from ...features.commands.results import CommandLocation, CommandResult, CommandState
-from ...features.commands.runs import Attempt, Chunk, CommandRun
-from ...features.commands.scheduler import Close, CommandScheduler, Kill, Signal
-from ...features.jobs.specs.jobs import TaskSpec
-from ...protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
-from ...protocol.messages.containers import STREAMS, FileData
-from ...protocol.messages.scheduler import Instruction
-from ...protocol.messages.values import Command, Demand, ExecutorInfo, Launch, Offer, Status, Task
-from ...protocol.resources import operations
-from ...protocol.resources.bundle import Resources
-from ...protocol.resources.operations import ResourceOperation
-from ...protocol.task_state import TERMINAL, TaskState, must_be_killed
-from ...protocol.validation.mounts import mount_of
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.actors.executor import Executor
+from mesos_actor.actors.framework import Framework, command_task, executor_task
+from mesos_actor.features.commands.results import CommandLocation, CommandResult, CommandState
+from mesos_actor.features.commands.runs import Attempt, Chunk, CommandRun
+from mesos_actor.features.commands.scheduler import Close, CommandScheduler, Kill, Signal
+from mesos_actor.features.jobs.specs.jobs import TaskSpec
+from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
+from mesos_actor.protocol.messages.containers import STREAMS, FileData
+from mesos_actor.protocol.messages.scheduler import Instruction
+from mesos_actor.protocol.messages.values import Command, Demand, ExecutorInfo, Launch, Offer, Status, Task
+from mesos_actor.protocol.resources import operations
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.operations import ResourceOperation
+from mesos_actor.protocol.task_state import TERMINAL, TaskState, must_be_killed
+from mesos_actor.protocol.validation.mounts import mount_of
 
 JOB = "JOB"
 """The environment variable with the job's id, by which invariants recognize its commands."""

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Protocol
 
-from ...actors.executor import Executor
-from ...actors.framework import Framework
-from ...actors.master import Master
-from ..judge.record import Guest, Record
-from ..world.world import World
-from .agents import SimAgent, SimExecutors
-from .clients import Clients
-from .cloud import SimCloud
-from .frameworks import SimFramework
-from .masters import SimMaster
+from mesos_actor.actors.executor import Executor
+from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.master import Master
+from mesos_actor.simulation.cluster.agents import SimAgent, SimExecutors
+from mesos_actor.simulation.cluster.clients import Clients
+from mesos_actor.simulation.cluster.cloud import SimCloud
+from mesos_actor.simulation.cluster.frameworks import SimFramework
+from mesos_actor.simulation.cluster.masters import SimMaster
+from mesos_actor.simulation.judge.record import Guest, Record
+from mesos_actor.simulation.world.world import World
 
 if TYPE_CHECKING:
-    from .user_actors import SimActors
+    from mesos_actor.simulation.cluster.user_actors import SimActors
 
 
 class Stage(Protocol):

@@ -11,11 +11,11 @@ import time
 import traceback
 from collections.abc import Callable
 
-from ...actors.actor import SECOND_US
-from ...actors.callbacks import QuietHost
-from ...protocol.messages.scheduler import Posted
-from ..world.guards import NondeterminismError, unguarded
-from ..world.host import Host
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.callbacks import QuietHost
+from mesos_actor.protocol.messages.scheduler import Posted
+from mesos_actor.simulation.world.guards import NondeterminismError, unguarded
+from mesos_actor.simulation.world.host import Host
 
 MAX_TURN_S = 300.0
 """In real time. A thread that waits for another, which cannot run meanwhile, must not hang the test."""

@@ -9,32 +9,32 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from ...actors.actor import SECOND_US
-from ...features.calls.shell.outbox import BlockTable
-from ...features.calls.shell.pickling import put
-from ...features.calls.shell.store import MemoryStore
-from ...features.calls.values import Handle
-from ...features.user_actors.api import Actor, Handler, Ref, error_of
-from ...features.user_actors.caller import Call
-from ...features.user_actors.client import Client, ClientActor, ClientCallbacks
-from ...features.user_actors.cluster import BaseCluster, ClassTable, Packed, Settleable
-from ...features.user_actors.codec import name_of
-from ...features.user_actors.frames import TENURE_S, LaneAddress, Outcome
-from ...features.user_actors.shell.threads import make_array
-from ...features.user_actors.supervisor import WORKER, NamespaceSpec
-from ...features.user_actors.turns import Promise
-from ...features.user_actors.worker import ActorExecutor, Observer, Worker
-from ...protocol.errors import LocalError
-from ...protocol.ids import Address, Node, Principal, address, local, node_of
-from ...protocol.messages.base import Message
-from ...protocol.messages.lane import LaneFrame
-from ...protocol.messages.scheduler import Posted
-from ...protocol.ports import Outlet
-from ...protocol.senders import Sender
-from ..world.guards import unguarded
-from ..world.host import Host
-from ..world.world import NotReached, World
-from .agents import SimExecutors
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.features.calls.shell.outbox import BlockTable
+from mesos_actor.features.calls.shell.pickling import put
+from mesos_actor.features.calls.shell.store import MemoryStore
+from mesos_actor.features.calls.values import Handle
+from mesos_actor.features.user_actors.api import Actor, Handler, Ref, error_of
+from mesos_actor.features.user_actors.caller import Call
+from mesos_actor.features.user_actors.client import Client, ClientActor, ClientCallbacks
+from mesos_actor.features.user_actors.cluster import BaseCluster, ClassTable, Packed, Settleable
+from mesos_actor.features.user_actors.codec import name_of
+from mesos_actor.features.user_actors.frames import TENURE_S, LaneAddress, Outcome
+from mesos_actor.features.user_actors.shell.threads import make_array
+from mesos_actor.features.user_actors.supervisor import WORKER, NamespaceSpec
+from mesos_actor.features.user_actors.turns import Promise
+from mesos_actor.features.user_actors.worker import ActorExecutor, Observer, Worker
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import Address, Node, Principal, address, local, node_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.lane import LaneFrame
+from mesos_actor.protocol.messages.scheduler import Posted
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.simulation.cluster.agents import SimExecutors
+from mesos_actor.simulation.world.guards import unguarded
+from mesos_actor.simulation.world.host import Host
+from mesos_actor.simulation.world.world import NotReached, World
 
 LANE = "lane"
 ACCEPTS: Mapping[type[Message], Sender] = {LaneFrame: Sender.ANYBODY}

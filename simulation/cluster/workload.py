@@ -11,10 +11,10 @@ from typing import Any, Literal
 
 import msgspec
 
-from ...protocol import instructions
-from ...protocol.ids import Role
-from ...protocol.messages.jobs import JobKind
-from ...protocol.messages.quotas import Quota
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.jobs import JobKind
+from mesos_actor.protocol.messages.quotas import Quota
 
 
 class Step(msgspec.Struct, frozen=True, tag_field="do", tag=lambda name: name.lower(), forbid_unknown_fields=True):

@@ -7,16 +7,16 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ...features.jobs.specs.definition import secrets_of
-from ...protocol import instructions
-from ..cluster import workload
-from ..cluster.workload import AnyStep, RunJob
-from ..judge.files import seconds
-from ..runs.trial import ClusterShape, Machine, Trial
-from ..world.faults import Crash, Timed, hosts_of
-from . import days
-from .job_files import ENDLESS_S, Dice, File, command
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.features.jobs.specs.definition import secrets_of
+from mesos_actor.protocol import instructions
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.workload import AnyStep, RunJob
+from mesos_actor.simulation.drawing import days
+from mesos_actor.simulation.drawing.job_files import ENDLESS_S, Dice, File, command
+from mesos_actor.simulation.judge.files import seconds
+from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
+from mesos_actor.simulation.world.faults import Crash, Timed, hosts_of
 
 LENGTH_S = 600
 SERVICES_UP_US = 5 * SECOND_US

@@ -13,15 +13,15 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ...protocol import instructions
-from ..cluster import workload
-from ..cluster.workload import AnyStep, OrderJob, RunJob
-from ..runs.trial import ClusterShape, Machine, Trial
-from ..world.faults import Crash, Isolate, RandomFaults, Stop, Timed
-from ..world.schedule import START_US
-from . import job_files
-from .job_files import Dice
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol import instructions
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.workload import AnyStep, OrderJob, RunJob
+from mesos_actor.simulation.drawing import job_files
+from mesos_actor.simulation.drawing.job_files import Dice
+from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
+from mesos_actor.simulation.world.faults import Crash, Isolate, RandomFaults, Stop, Timed
+from mesos_actor.simulation.world.schedule import START_US
 
 Event = TypeVar("Event", bound=AnyStep | Timed)
 

@@ -7,7 +7,7 @@ import random
 from collections.abc import Iterator
 from typing import Any
 
-from .job_files import File
+from mesos_actor.simulation.drawing.job_files import File
 
 SECRET = "token"
 DETAIL_CHANCE = 0.1

@@ -6,10 +6,10 @@ import random
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ..cluster.workload import AnyStep, RunGuest, RunJob
-from ..runs.trial import ClusterShape, Machine, Trial
-from ..world.faults import Crash
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.simulation.cluster.workload import AnyStep, RunGuest, RunJob
+from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
+from mesos_actor.simulation.world.faults import Crash
 
 TASK_S = 20
 LENGTH_S = 14 * TASK_S

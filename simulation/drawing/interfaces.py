@@ -6,11 +6,11 @@ import random
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from ...actors.actor import SECOND_US
-from ..cluster import workload
-from ..cluster.workload import AnyStep
-from ..runs.trial import ClusterShape, Trial
-from ..world.faults import AnyFault, Break, Crash, Isolate, RandomFaults
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.workload import AnyStep
+from mesos_actor.simulation.runs.trial import ClusterShape, Trial
+from mesos_actor.simulation.world.faults import AnyFault, Break, Crash, Isolate, RandomFaults
 
 ARRAYS = ((), (), (0, 1, 2), (1, 2, 3, 4), (0, 2, 4))
 DEPENDENCIES = ("afterok", "afterok", "afternotok", "afterany", "aftercorr", "after")

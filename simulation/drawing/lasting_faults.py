@@ -9,14 +9,14 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator
 
-from ...actors.actor import SECOND_US
-from ...protocol import instructions
-from ..cluster import workload
-from ..cluster.workload import AnyStep, RunJob
-from ..runs.trial import ClusterShape, Machine, Trial
-from ..world.faults import AnyFault, Crash, Cut, FullDisk, Isolate, Pause, Slow, SlowSync, Stuck
-from . import job_files
-from .job_files import Dice, File
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol import instructions
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.workload import AnyStep, RunJob
+from mesos_actor.simulation.drawing import job_files
+from mesos_actor.simulation.drawing.job_files import Dice, File
+from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
+from mesos_actor.simulation.world.faults import AnyFault, Crash, Cut, FullDisk, Isolate, Pause, Slow, SlowSync, Stuck
 
 MASTERS_SHARE = 0.2
 """Three masters cost four times as much as one, so their runs are fewer, and end with the fault."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from ...features.jobs.marathon import import_marathon
-from .file_details import SECRET
-from .job_files import ENDLESS_S, File, command
+from mesos_actor.features.jobs.marathon import import_marathon
+from mesos_actor.simulation.drawing.file_details import SECRET
+from mesos_actor.simulation.drawing.job_files import ENDLESS_S, File, command
 
 SIZE = {"cpus": 0.25, "mem": 32}
 ENVIRONMENT = {"MODE": "live", "TOKEN": {"secret": "login"}}

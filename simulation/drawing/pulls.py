@@ -7,13 +7,13 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ...protocol import instructions
-from ..cluster import workload
-from ..cluster.workload import AnyStep
-from ..runs.trial import Trial
-from ..world.faults import Crash
-from .job_files import ENDLESS_S, File, command
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol import instructions
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.workload import AnyStep
+from mesos_actor.simulation.drawing.job_files import ENDLESS_S, File, command
+from mesos_actor.simulation.runs.trial import Trial
+from mesos_actor.simulation.world.faults import Crash
 
 PULL_SHARE = 0.15
 """The share of the scenes that get the sequel."""

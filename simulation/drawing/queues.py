@@ -10,15 +10,15 @@ import random
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from ...actors.actor import SECOND_US
-from ...protocol import instructions
-from ..cluster import workload
-from ..cluster.workload import AnyStep, RunJob
-from ..runs.trial import ClusterShape, Machine, Trial
-from ..world.faults import Crash, Pause, Timed
-from . import job_files
-from .days import draw_time_us
-from .job_files import ENDLESS_S, OWNERS, Dice, File, command
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol import instructions
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.workload import AnyStep, RunJob
+from mesos_actor.simulation.drawing import job_files
+from mesos_actor.simulation.drawing.days import draw_time_us
+from mesos_actor.simulation.drawing.job_files import ENDLESS_S, OWNERS, Dice, File, command
+from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
+from mesos_actor.simulation.world.faults import Crash, Pause, Timed
 
 SUBMISSIONS_S = (1, 12)
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator
 
-from ...actors.actor import SECOND_US
-from ..cluster import workload
-from ..cluster.workload import AnyStep
-from ..runs.trial import ClusterShape, Machine, Trial
-from ..world.faults import Crash, Isolate, Timed
-from .interfaces import draw_us
-from .job_files import ENDLESS_S, File, command, resources
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.workload import AnyStep
+from mesos_actor.simulation.drawing.interfaces import draw_us
+from mesos_actor.simulation.drawing.job_files import ENDLESS_S, File, command, resources
+from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
+from mesos_actor.simulation.world.faults import Crash, Isolate, Timed
 
 AFTER_RELEASE_US = 200 * SECOND_US
 

@@ -12,15 +12,15 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ..cluster import workload
-from ..cluster.workload import AnyStep, RunJob
-from ..runs.trial import ClusterShape, Trial
-from ..world.faults import FullDisk, Launch, Stuck, Timed
-from . import days, file_details, job_files
-from .days import MISHAPS_S, draw_time_us
-from .job_files import Dice, Theme
-from .marathon_apps import draw_imported_service
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.workload import AnyStep, RunJob
+from mesos_actor.simulation.drawing import days, file_details, job_files
+from mesos_actor.simulation.drawing.days import MISHAPS_S, draw_time_us
+from mesos_actor.simulation.drawing.job_files import Dice, Theme
+from mesos_actor.simulation.drawing.marathon_apps import draw_imported_service
+from mesos_actor.simulation.runs.trial import ClusterShape, Trial
+from mesos_actor.simulation.world.faults import FullDisk, Launch, Stuck, Timed
 
 LENGTH_S = 280
 SUBMISSIONS_S = 25

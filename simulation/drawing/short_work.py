@@ -6,11 +6,11 @@ import random
 from collections.abc import Iterable
 from typing import Any
 
-from ...actors.actor import SECOND_US
-from ...protocol import instructions
-from ..cluster import workload
-from ..cluster.clients import PACE_US, PATIENCE_US
-from ..cluster.workload import AnyStep, RunJob, sleepers
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol import instructions
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.clients import PACE_US, PATIENCE_US
+from mesos_actor.simulation.cluster.workload import AnyStep, RunJob, sleepers
 
 ATTACHED_SHARE = 0.4
 """The share of the batches that run as with `mesos-actor run`, so that faults can strike their scheduler's host."""

@@ -11,14 +11,24 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ..cluster import workload
-from ..cluster.workload import AnyStep
-from ..runs.trial import ClusterShape, Trial
-from ..world.faults import BREAKDOWNS, BitRot, Clock, Copy, Crash, Pause, RandomFaults, Stall, Timed
-from ..world.plan import Chances, SeededPlan
-from . import short_work
-from .job_files import command
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.workload import AnyStep
+from mesos_actor.simulation.drawing import short_work
+from mesos_actor.simulation.drawing.job_files import command
+from mesos_actor.simulation.runs.trial import ClusterShape, Trial
+from mesos_actor.simulation.world.faults import (
+    BREAKDOWNS,
+    BitRot,
+    Clock,
+    Copy,
+    Crash,
+    Pause,
+    RandomFaults,
+    Stall,
+    Timed,
+)
+from mesos_actor.simulation.world.plan import Chances, SeededPlan
 
 STORM = 14
 """Number of leader changes, and of stalls, in `storm`."""

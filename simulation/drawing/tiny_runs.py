@@ -13,14 +13,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ..cluster import workload
-from ..cluster.workload import AnyStep
-from ..judge.record import Record
-from ..runs.trial import ClusterShape, Machine, Trial, TrialRun
-from ..world.faults import Crash, Isolate
-from . import job_files
-from .job_files import ENDLESS_S, Dice, File, command
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.workload import AnyStep
+from mesos_actor.simulation.drawing import job_files
+from mesos_actor.simulation.drawing.job_files import ENDLESS_S, Dice, File, command
+from mesos_actor.simulation.judge.record import Record
+from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial, TrialRun
+from mesos_actor.simulation.world.faults import Crash, Isolate
 
 RUNS_PER_SEED = 2
 """So many tiny runs take about a fifth of the CPU time of a seed."""

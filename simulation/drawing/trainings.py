@@ -5,12 +5,12 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator
 
-from ...actors.actor import SECOND_US
-from ...protocol import instructions
-from ..cluster.workload import AnyStep, CrashTask, DrainAgent, OrderJob, RebootHost, RunJob
-from ..runs.trial import ClusterShape, Machine, Trial
-from ..world.faults import Crash, Isolate, Timed
-from .job_files import File, command, resources
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol import instructions
+from mesos_actor.simulation.cluster.workload import AnyStep, CrashTask, DrainAgent, OrderJob, RebootHost, RunJob
+from mesos_actor.simulation.drawing.job_files import File, command, resources
+from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
+from mesos_actor.simulation.world.faults import Crash, Isolate, Timed
 
 HOSTS = 4
 ROUNDS_S = (30, 100, 170)

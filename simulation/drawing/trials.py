@@ -6,18 +6,18 @@ import random
 
 from msgspec.structs import replace
 
-from ..runs.trial import Trial
-from ..world.plan import Plan
-from .days import draw_day
-from .guests import draw_guest_run
-from .interfaces import draw_interface_run
-from .lasting_faults import draw_lasting_fault
-from .pulls import with_drawn_pulls
-from .restores import draw_restore
-from .scenes import draw_scene
-from .stores import draw_store_run
-from .storms import draw_storm
-from .trainings import draw_training_run
+from mesos_actor.simulation.drawing.days import draw_day
+from mesos_actor.simulation.drawing.guests import draw_guest_run
+from mesos_actor.simulation.drawing.interfaces import draw_interface_run
+from mesos_actor.simulation.drawing.lasting_faults import draw_lasting_fault
+from mesos_actor.simulation.drawing.pulls import with_drawn_pulls
+from mesos_actor.simulation.drawing.restores import draw_restore
+from mesos_actor.simulation.drawing.scenes import draw_scene
+from mesos_actor.simulation.drawing.stores import draw_store_run
+from mesos_actor.simulation.drawing.storms import draw_storm
+from mesos_actor.simulation.drawing.trainings import draw_training_run
+from mesos_actor.simulation.runs.trial import Trial
+from mesos_actor.simulation.world.plan import Plan
 
 SEEDS_PER_INTERFACE_RUN = 6
 SEEDS_PER_SCENE = 3

@@ -7,25 +7,35 @@ from collections.abc import Callable
 from itertools import count
 from typing import Any
 
-from ...actors.callbacks import POSTED_TIMER, QuietHost
-from ...actors.executor import Executor, ExecutorActor
-from ...actors.executor_class import simulate_executors
-from ...actors.framework import Framework
-from ...actors.framework_parts.driver import FrameworkActor
-from ...protocol.ids import Address, AgentId, ClusterId, ContainerId, ExecutorId, FrameworkId, OfferId, TaskId, Term
-from ...protocol.messages.base import Message, Record
-from ...protocol.messages.executors import (
+from mesos_actor.actors.callbacks import POSTED_TIMER, QuietHost
+from mesos_actor.actors.executor import Executor, ExecutorActor
+from mesos_actor.actors.executor_class import simulate_executors
+from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.framework_parts.driver import FrameworkActor
+from mesos_actor.protocol.ids import (
+    Address,
+    AgentId,
+    ClusterId,
+    ContainerId,
+    ExecutorId,
+    FrameworkId,
+    OfferId,
+    TaskId,
+    Term,
+)
+from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.messages.executors import (
     ExecutorAcknowledged,
     ExecutorRegistered,
     ExecutorUpdate,
     KillExecutorTask,
     LaunchTasks,
 )
-from ...protocol.messages.scheduler import Accept, AcceptGang, Offers, Subscribed, Update
-from ...protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Offer, Status, Task
-from ...protocol.resources.bundle import Resources
-from ...protocol.task_state import Source, TaskState
-from .base import AGENT, MASTER, Harness
+from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Offers, Subscribed, Update
+from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Offer, Status, Task
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import Source, TaskState
+from mesos_actor.simulation.harness.base import AGENT, MASTER, Harness
 
 FRAMEWORK_ID = FrameworkId("framework0")
 HEARTBEAT_MS = 100 * 365 * 86_400_000

@@ -6,10 +6,10 @@ import random
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
-from ...actors.actor import SECOND_US, ActorLike, CancelTimer, Context, Log, Persist, SetTimer
-from ...protocol.errors import LocalError
-from ...protocol.ids import Address, Node, Principal
-from ...protocol.messages.base import Message, Record
+from mesos_actor.actors.actor import SECOND_US, ActorLike, CancelTimer, Context, Log, Persist, SetTimer
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import Address, Node, Principal
+from mesos_actor.protocol.messages.base import Message, Record
 
 A = TypeVar("A", bound=ActorLike)
 M = TypeVar("M", bound=Message)

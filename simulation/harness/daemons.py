@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import Any
 
-from ...actors.agent import Agent
-from ...actors.leader_state.registry_client import REGISTRY
-from ...actors.master import Master
-from ...actors.scheduling import SchedulerCore
-from ...actors.settings import AgentSettings, MasterSettings
-from ...features.extensions import MASTER_EXTENSIONS
-from ...protocol.ids import Address, local
-from ...protocol.messages.base import Message, Record
-from ...protocol.resources.bundle import Resources
-from .base import AGENT, MASTER, Harness
-from .one_disk_registry import OneDiskRegistry
+from mesos_actor.actors.agent import Agent
+from mesos_actor.actors.leader_state.registry_client import REGISTRY
+from mesos_actor.actors.master import Master
+from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.settings import AgentSettings, MasterSettings
+from mesos_actor.features.extensions import MASTER_EXTENSIONS
+from mesos_actor.protocol.ids import Address, local
+from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.simulation.harness.base import AGENT, MASTER, Harness
+from mesos_actor.simulation.harness.one_disk_registry import OneDiskRegistry
 
 
 class MasterHarness(Harness[Master]):

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ...actors.actor import Actor, Context, handles
-from ...protocol import releases
-from ...protocol.ids import Address, ClusterId, Role, Term, local
-from ...protocol.messages.clients import WhoLeads
-from ...protocol.messages.registry import (
+from mesos_actor.actors.actor import Actor, Context, handles
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.ids import Address, ClusterId, Role, Term, local
+from mesos_actor.protocol.messages.clients import WhoLeads
+from mesos_actor.protocol.messages.registry import (
     AnyClusterRecord,
     Committed,
     FoundCluster,
@@ -16,8 +16,8 @@ from ...protocol.messages.registry import (
     WeightRecord,
     key_of,
 )
-from ...raft.registry_records import Applied, RegistryState
-from ...raft.registry_state import apply
+from mesos_actor.raft.registry_records import Applied, RegistryState
+from mesos_actor.raft.registry_state import apply
 
 STARTS = "starts"
 """Where the number of starts is kept, as the weight of a role that nobody has."""

@@ -5,14 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import pairwise
 
-from .checkpoints import attempt_of
-from .demand import has_ended_as_asked, may_have_failed, succeeded
-from .facts import FRESH_S, IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, RECONNECT_S, REQUEUE_STATUS, Facts, Instance
-from .files import BatchFile, TaskSection, split_condition
-from .needs import may_lack_needs, unknown_volumes
-from .outages import RECOVERY_S
-from .promises import Breach, Exemption, Promise
-from .record import NEVER, EndedBy, JobTrace, Process, Trouble, TroubleKind
+from mesos_actor.simulation.judge.checkpoints import attempt_of
+from mesos_actor.simulation.judge.demand import has_ended_as_asked, may_have_failed, succeeded
+from mesos_actor.simulation.judge.facts import (
+    FRESH_S,
+    IN_FLIGHT_S,
+    MIN_FAILOVER_S,
+    PATIENCE_S,
+    RECONNECT_S,
+    REQUEUE_STATUS,
+    Facts,
+    Instance,
+)
+from mesos_actor.simulation.judge.files import BatchFile, TaskSection, split_condition
+from mesos_actor.simulation.judge.needs import may_lack_needs, unknown_volumes
+from mesos_actor.simulation.judge.outages import RECOVERY_S
+from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process, Trouble, TroubleKind
 
 MAX_CUT_OFFS = 10
 """So many ends of hosts under a task that had started late count as one time limit (docs/operate/pools.md)."""

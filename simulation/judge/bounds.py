@@ -6,11 +6,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from .facts import IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, PATIENCE_S, Facts, is_within
-from .files import ServiceFile, TaskNeeds, TaskSection, seconds
-from .outages import RECOVERY_S
-from .promises import Breach, Exemption, Promise
-from .record import NEVER, Host, JobOrder, JobTrace, Process
+from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, PATIENCE_S, Facts, is_within
+from mesos_actor.simulation.judge.files import ServiceFile, TaskNeeds, TaskSection, seconds
+from mesos_actor.simulation.judge.outages import RECOVERY_S
+from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
+from mesos_actor.simulation.judge.record import NEVER, Host, JobOrder, JobTrace, Process
 
 SLOW_CLOCK = 1.1
 """How much longer than asked a timer may take in true time, since a host's clock may run slow."""

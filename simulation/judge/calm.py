@@ -16,8 +16,15 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from .outages import LASTING_S, RECOVERY_S, calm_deadline_s, recovered_s, suspicions, waits_after_restores
-from .record import NEVER, Record, Trouble, TroubleKind
+from mesos_actor.simulation.judge.outages import (
+    LASTING_S,
+    RECOVERY_S,
+    calm_deadline_s,
+    recovered_s,
+    suspicions,
+    waits_after_restores,
+)
+from mesos_actor.simulation.judge.record import NEVER, Record, Trouble, TroubleKind
 
 _OF_ABSENCE = (TroubleKind.AWAY, TroubleKind.REST, TroubleKind.LAUNCH)
 _DELAY_NO_START = (TroubleKind.REST, TroubleKind.PULL, TroubleKind.PROVIDER)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .facts import Facts
-from .files import TaskSection, seconds
-from .outages import RECOVERY_S
-from .promises import Breach, Promise
-from .record import CheckpointSite, JobTrace, Process, Trouble, TroubleKind
+from mesos_actor.simulation.judge.facts import Facts
+from mesos_actor.simulation.judge.files import TaskSection, seconds
+from mesos_actor.simulation.judge.outages import RECOVERY_S
+from mesos_actor.simulation.judge.promises import Breach, Promise
+from mesos_actor.simulation.judge.record import CheckpointSite, JobTrace, Process, Trouble, TroubleKind
 
 
 def check_checkpoints(facts: Facts) -> Iterator[Breach]:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .checkpoints import may_await_checkpoint, may_have_lost_checkpoint
-from .facts import IN_FLIGHT_S, REQUEUE_STATUS, Facts, Instance
-from .files import BatchFile, ServiceFile, TaskSection, seconds, split_condition
-from .needs import host_of_mounts, host_of_volume, may_be_refused, may_lack_needs
-from .outages import RECOVERY_S
-from .record import EndedBy, JobTrace, Process
-from .room import Request
+from mesos_actor.simulation.judge.checkpoints import may_await_checkpoint, may_have_lost_checkpoint
+from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, REQUEUE_STATUS, Facts, Instance
+from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSection, seconds, split_condition
+from mesos_actor.simulation.judge.needs import host_of_mounts, host_of_volume, may_be_refused, may_lack_needs
+from mesos_actor.simulation.judge.outages import RECOVERY_S
+from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Process
+from mesos_actor.simulation.judge.room import Request
 
 
 def sure_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> list[Request]:

@@ -10,13 +10,24 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol.messages.hosts import Pool
-from ...protocol.messages.quotas import Quota
-from ...protocol.validation.quotas import lineage
-from .calm import Calms
-from .files import BatchFile, JobFile, ServiceFile, TaskNeeds, TaskSection
-from .outages import RECOVERY_S, ridden_out
-from .record import NEVER, Cordon, EndedBy, Host, JobTrace, Process, Record, Trouble, TroubleKind, in_force
+from mesos_actor.protocol.messages.hosts import Pool
+from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.validation.quotas import lineage
+from mesos_actor.simulation.judge.calm import Calms
+from mesos_actor.simulation.judge.files import BatchFile, JobFile, ServiceFile, TaskNeeds, TaskSection
+from mesos_actor.simulation.judge.outages import RECOVERY_S, ridden_out
+from mesos_actor.simulation.judge.record import (
+    NEVER,
+    Cordon,
+    EndedBy,
+    Host,
+    JobTrace,
+    Process,
+    Record,
+    Trouble,
+    TroubleKind,
+    in_force,
+)
 
 RECONNECT_S = 10
 """How long an agent takes to find the leader after a short outage."""

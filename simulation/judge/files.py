@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ...protocol.durations import duration_ms
-from ...protocol.resources.text import SIZED_NAMES, milli_of
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.resources.text import SIZED_NAMES, milli_of
 
 Quantity = int | float | str
 _COMPARISON = re.compile(r"([\w.-]+)(==|!=)(.*)")

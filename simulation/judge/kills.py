@@ -4,15 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .demand import possible_requests
-from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
-from .files import BatchFile, ServiceFile, TaskSection, seconds
-from .promises import Breach, Exemption, Promise
-from .readiness import could_take_over, was_serving
-from .record import NEVER, EndedBy, JobTrace, Process, TroubleKind
-from .room import LEAVING_S, Request, Vacancies
-from .sweeps import excuse_of_stop
-from .waiting import may_be_planned_on
+from mesos_actor.simulation.judge.demand import possible_requests
+from mesos_actor.simulation.judge.facts import (
+    CLOCK_TOLERANCE,
+    IN_FLIGHT_S,
+    MAX_SHUTDOWN_DELAY_S,
+    MIN_FAILOVER_S,
+    PATIENCE_S,
+    Facts,
+    is_within,
+)
+from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSection, seconds
+from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
+from mesos_actor.simulation.judge.readiness import could_take_over, was_serving
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process, TroubleKind
+from mesos_actor.simulation.judge.room import LEAVING_S, Request, Vacancies
+from mesos_actor.simulation.judge.sweeps import excuse_of_stop
+from mesos_actor.simulation.judge.waiting import may_be_planned_on
 
 CHECKPOINT_NOTICE_S = 600
 """A host with an end time stops the tasks that have checkpoints this early, within the last fifth of its life."""

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .facts import PATIENCE_S, Facts
-from .files import ServiceFile
-from .promises import Breach, Promise
-from .readiness import is_ready_throughout
-from .record import MoveOrder, Process, Record
-from .room import Request, Vacancies
+from mesos_actor.simulation.judge.facts import PATIENCE_S, Facts
+from mesos_actor.simulation.judge.files import ServiceFile
+from mesos_actor.simulation.judge.promises import Breach, Promise
+from mesos_actor.simulation.judge.readiness import is_ready_throughout
+from mesos_actor.simulation.judge.record import MoveOrder, Process, Record
+from mesos_actor.simulation.judge.room import Request, Vacancies
 
 
 def check_moves(facts: Facts) -> Iterator[Breach]:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from .facts import IN_FLIGHT_S, Facts, is_within
-from .files import TaskNeeds, TaskSection
-from .record import JobTrace
+from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, Facts, is_within
+from mesos_actor.simulation.judge.files import TaskNeeds, TaskSection
+from mesos_actor.simulation.judge.record import JobTrace
 
 
 def may_lack_needs(facts: Facts, job: JobTrace, shape: TaskNeeds, time_s: float) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from .record import NEVER, Host, Record, Trouble, TroubleKind
+from mesos_actor.simulation.judge.record import NEVER, Host, Record, Trouble, TroubleKind
 
 RECOVERY_S = 40
 """After a trouble, the cluster has this long before promises about time count again. It takes 25 s to give up a

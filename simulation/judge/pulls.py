@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .facts import Facts
-from .outages import RECOVERY_S
-from .promises import Breach, Promise
-from .record import EndedBy, ImageWait, JobTrace, TroubleKind
+from mesos_actor.simulation.judge.facts import Facts
+from mesos_actor.simulation.judge.outages import RECOVERY_S
+from mesos_actor.simulation.judge.promises import Breach, Promise
+from mesos_actor.simulation.judge.record import EndedBy, ImageWait, JobTrace, TroubleKind
 
 OUTAGE_S = 590
 """Users are promised ten minutes, by a host's clock, which may run fast."""

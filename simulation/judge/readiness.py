@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, Facts
-from .files import seconds
-from .record import Process, Span
+from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, Facts
+from mesos_actor.simulation.judge.files import seconds
+from mesos_actor.simulation.judge.record import Process, Span
 
 
 def was_serving(facts: Facts, copy: Process) -> bool:

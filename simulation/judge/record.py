@@ -9,10 +9,10 @@ from typing import TypeVar
 
 import msgspec
 
-from ...protocol.messages.hosts import Pool
-from ...protocol.messages.quotas import Quota, TimeLimit
-from ...protocol.ownership import TRUSTED
-from .files import JobFile
+from mesos_actor.protocol.messages.hosts import Pool
+from mesos_actor.protocol.messages.quotas import Quota, TimeLimit
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.simulation.judge.files import JobFile
 
 NEVER = math.inf
 """The time of something that has not happened."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .batches import QUEUE_S
-from .facts import IN_FLIGHT_S, Facts
-from .promises import Breach, Promise
-from .record import Restore
+from mesos_actor.simulation.judge.batches import QUEUE_S
+from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, Facts
+from mesos_actor.simulation.judge.promises import Breach, Promise
+from mesos_actor.simulation.judge.record import Restore
 
 
 def check_restores(facts: Facts) -> Iterator[Breach]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .facts import RECONNECT_S, Facts
-from .promises import Breach, Exemption, Promise
-from .record import NEVER, FileLoss, Process
+from mesos_actor.simulation.judge.facts import RECONNECT_S, Facts
+from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
+from mesos_actor.simulation.judge.record import NEVER, FileLoss, Process
 
 
 def check_results(facts: Facts) -> Iterator[Breach]:

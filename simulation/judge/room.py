@@ -9,11 +9,11 @@ from itertools import chain, takewhile
 from operator import or_
 from typing import NamedTuple
 
-from .facts import Facts, is_within
-from .files import ServiceFile, TaskNeeds, TaskSection, seconds
-from .outages import RECOVERY_S
-from .promises import Exemption
-from .record import EndedBy, Host, JobTrace, Process, TroubleKind
+from mesos_actor.simulation.judge.facts import Facts, is_within
+from mesos_actor.simulation.judge.files import ServiceFile, TaskNeeds, TaskSection, seconds
+from mesos_actor.simulation.judge.outages import RECOVERY_S
+from mesos_actor.simulation.judge.promises import Exemption
+from mesos_actor.simulation.judge.record import EndedBy, Host, JobTrace, Process, TroubleKind
 
 JOINING_S = 10
 LEAVING_S = 60

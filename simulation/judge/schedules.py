@@ -9,9 +9,9 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
-from .facts import IN_FLIGHT_S, PATIENCE_S, Facts
-from .promises import Breach, Promise
-from .record import CronJob, JobTrace
+from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, PATIENCE_S, Facts
+from mesos_actor.simulation.judge.promises import Breach, Promise
+from mesos_actor.simulation.judge.record import CronJob, JobTrace
 
 
 def check_schedules(facts: Facts) -> Iterator[Breach]:

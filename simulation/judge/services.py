@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import combinations, pairwise
 
-from .facts import PATIENCE_S, Facts, Instance
-from .files import seconds
-from .promises import Breach, Promise
-from .record import NEVER, EndedBy, JobTrace, Process
+from mesos_actor.simulation.judge.facts import PATIENCE_S, Facts, Instance
+from mesos_actor.simulation.judge.files import seconds
+from mesos_actor.simulation.judge.promises import Breach, Promise
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process
 
 FAILURES_IN_A_ROW = 5
 """After so many quick failures of a copy, the delay before its restart has certainly grown."""

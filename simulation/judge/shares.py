@@ -10,11 +10,11 @@ from collections.abc import Iterable, Iterator
 from itertools import permutations
 from typing import NamedTuple
 
-from .demand import sure_requests
-from .facts import Facts
-from .promises import Breach, Promise
-from .record import Amounts, Guest, Host, JobTrace, Process
-from .room import Vacancies, is_open
+from mesos_actor.simulation.judge.demand import sure_requests
+from mesos_actor.simulation.judge.facts import Facts
+from mesos_actor.simulation.judge.promises import Breach, Promise
+from mesos_actor.simulation.judge.record import Amounts, Guest, Host, JobTrace, Process
+from mesos_actor.simulation.judge.room import Vacancies, is_open
 
 MAX_TURNOVERS = 6
 """How many times the cluster's size a richer user may start, on hosts that would suit a poorer user who waits."""

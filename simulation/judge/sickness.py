@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, Facts
-from .promises import Breach, Promise
-from .record import EndedBy, Host, Sickness, TroubleKind
+from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, Facts
+from mesos_actor.simulation.judge.promises import Breach, Promise
+from mesos_actor.simulation.judge.record import EndedBy, Host, Sickness, TroubleKind
 
 PROBLEMS = ("agent-health-check", "agent-unchecked")
 MAX_REST_S = 3_600

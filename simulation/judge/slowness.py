@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .calm import Calm
-from .facts import PATIENCE_S, Facts
-from .files import TaskSection
-from .promises import Breach, Promise
-from .record import NEVER, Host, Process, Trouble, TroubleKind
+from mesos_actor.simulation.judge.calm import Calm
+from mesos_actor.simulation.judge.facts import PATIENCE_S, Facts
+from mesos_actor.simulation.judge.files import TaskSection
+from mesos_actor.simulation.judge.promises import Breach, Promise
+from mesos_actor.simulation.judge.record import NEVER, Host, Process, Trouble, TroubleKind
 
 NOTICE_S = 2 * PATIENCE_S
 """An agent whose tasks cause no records writes once a minute, and needs three samples."""

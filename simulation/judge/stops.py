@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .facts import IN_FLIGHT_S, Facts
-from .promises import Breach, Promise
-from .record import NEVER, Host, Stop
+from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, Facts
+from mesos_actor.simulation.judge.promises import Breach, Promise
+from mesos_actor.simulation.judge.record import NEVER, Host, Stop
 
 EXIT_S = 0.5
 """The power goes within this time after the agent's exit, with which the host's absence begins."""

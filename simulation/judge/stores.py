@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import pairwise
 
-from .facts import IN_FLIGHT_S, Facts, Instance
-from .files import ServiceFile
-from .kills import MAX_CHECKED, cause_of
-from .promises import Breach, Exemption, Promise
-from .readiness import ready_spans, was_serving
-from .record import NEVER, EndedBy, JobTrace, Process
+from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, Facts, Instance
+from mesos_actor.simulation.judge.files import ServiceFile
+from mesos_actor.simulation.judge.kills import MAX_CHECKED, cause_of
+from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
+from mesos_actor.simulation.judge.readiness import ready_spans, was_serving
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process
 
 SILENCE_S = 3
 """The cluster relies on no copy whose host has been without power for so long."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .demand import may_have_failed, possible_failures
-from .facts import Facts, Instance
-from .files import BatchFile, TaskSection
-from .needs import may_lack_needs
-from .outages import RECOVERY_S
-from .promises import Breach, Exemption, Promise
-from .record import JobTrace, Process
+from mesos_actor.simulation.judge.demand import may_have_failed, possible_failures
+from mesos_actor.simulation.judge.facts import Facts, Instance
+from mesos_actor.simulation.judge.files import BatchFile, TaskSection
+from mesos_actor.simulation.judge.needs import may_lack_needs
+from mesos_actor.simulation.judge.outages import RECOVERY_S
+from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
+from mesos_actor.simulation.judge.record import JobTrace, Process
 
 FIRST_INSTANCES = 10
 """By Exemption.FIRST_TEN_HAVE_FAILED."""

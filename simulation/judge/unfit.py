@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ...protocol.resources.text import amount_text
-from .files import BatchFile, ServiceFile, TaskNeeds, TaskSection
-from .record import Host, JobTrace, Record
+from mesos_actor.protocol.resources.text import amount_text
+from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskNeeds, TaskSection
+from mesos_actor.simulation.judge.record import Host, JobTrace, Record
 
 IDLE_S = 60
 """On a sound and empty cluster, a job that can start does so well within this time."""

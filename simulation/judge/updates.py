@@ -6,14 +6,14 @@ from collections import Counter
 from collections.abc import Iterator
 from itertools import pairwise
 
-from .demand import is_placed_alike
-from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, Facts
-from .files import BatchFile, ServiceFile, seconds
-from .needs import host_of_mounts, may_lack_needs
-from .promises import Breach, Promise
-from .readiness import is_ready_throughout
-from .record import EndedBy, JobTrace, Version
-from .room import Request, Vacancies
+from mesos_actor.simulation.judge.demand import is_placed_alike
+from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, Facts
+from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, seconds
+from mesos_actor.simulation.judge.needs import host_of_mounts, may_lack_needs
+from mesos_actor.simulation.judge.promises import Breach, Promise
+from mesos_actor.simulation.judge.readiness import is_ready_throughout
+from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Version
+from mesos_actor.simulation.judge.room import Request, Vacancies
 
 SETTLED_S = 180
 """An update is judged only if the one before it has had this long."""

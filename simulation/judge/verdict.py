@@ -2,29 +2,29 @@
 
 from __future__ import annotations
 
-from .batches import check_batches
-from .bounds import check_bounds
-from .checkpoints import check_checkpoints
-from .facts import Facts
-from .kills import check_kills
-from .moves import check_moves
-from .pools import check_pools
-from .promises import Breach
-from .pulls import check_pulls
-from .record import Record
-from .restores import check_restores
-from .results import check_results, check_returns
-from .schedules import check_schedules
-from .services import check_services
-from .shares import check_shares
-from .sickness import check_sick_hosts
-from .slowness import check_slow_hosts
-from .stops import check_stops
-from .stores import check_stores
-from .sweeps import check_sweeps
-from .turns import check_turns
-from .updates import check_updates
-from .waiting import check_status, check_waiting
+from mesos_actor.simulation.judge.batches import check_batches
+from mesos_actor.simulation.judge.bounds import check_bounds
+from mesos_actor.simulation.judge.checkpoints import check_checkpoints
+from mesos_actor.simulation.judge.facts import Facts
+from mesos_actor.simulation.judge.kills import check_kills
+from mesos_actor.simulation.judge.moves import check_moves
+from mesos_actor.simulation.judge.pools import check_pools
+from mesos_actor.simulation.judge.promises import Breach
+from mesos_actor.simulation.judge.pulls import check_pulls
+from mesos_actor.simulation.judge.record import Record
+from mesos_actor.simulation.judge.restores import check_restores
+from mesos_actor.simulation.judge.results import check_results, check_returns
+from mesos_actor.simulation.judge.schedules import check_schedules
+from mesos_actor.simulation.judge.services import check_services
+from mesos_actor.simulation.judge.shares import check_shares
+from mesos_actor.simulation.judge.sickness import check_sick_hosts
+from mesos_actor.simulation.judge.slowness import check_slow_hosts
+from mesos_actor.simulation.judge.stops import check_stops
+from mesos_actor.simulation.judge.stores import check_stores
+from mesos_actor.simulation.judge.sweeps import check_sweeps
+from mesos_actor.simulation.judge.turns import check_turns
+from mesos_actor.simulation.judge.updates import check_updates
+from mesos_actor.simulation.judge.waiting import check_status, check_waiting
 
 CHECKS = (
     check_batches,

@@ -8,13 +8,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from .demand import possible_requests, sure_requests
-from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, STEP_S, Facts, is_within
-from .files import BatchFile, ServiceFile, TaskSection, seconds
-from .outages import RECOVERY_S
-from .promises import Breach, Exemption, Promise
-from .record import NEVER, Amounts, Host, JobTrace, Process, Rental, TroubleKind, in_force
-from .room import JOINING_S, TAKEN_AWAY, Request, Vacancies, right_to_room
+from mesos_actor.simulation.judge.demand import possible_requests, sure_requests
+from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, STEP_S, Facts, is_within
+from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSection, seconds
+from mesos_actor.simulation.judge.outages import RECOVERY_S
+from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
+from mesos_actor.simulation.judge.record import NEVER, Amounts, Host, JobTrace, Process, Rental, TroubleKind, in_force
+from mesos_actor.simulation.judge.room import JOINING_S, TAKEN_AWAY, Request, Vacancies, right_to_room
 
 OF_LOST_HOSTS = ("agent-disconnected", "agent-unreachable")
 """The kinds of problem by which `status` tells of a lost host."""

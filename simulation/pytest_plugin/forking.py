@@ -14,8 +14,8 @@ from signal import SIGKILL
 
 import msgspec
 
-from ...isolation.zygote import request_fork
-from ...runtime.local_processes import START_LIMIT_S, LocalProcess
+from mesos_actor.isolation.zygote import request_fork
+from mesos_actor.runtime.local_processes import START_LIMIT_S, LocalProcess
 
 _START = [sys.executable, "-m", "mesos_actor", "start"]
 _INTERPRETER_VARIABLES = ("PYTHON", "LD_", "LC_", "LANG", "MALLOC_", "COV")

@@ -13,17 +13,17 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self, TypeVar, overload
 
-from ...actors.framework import Framework
-from ...protocol.environment import TEST_MASTERS
-from ...protocol.errors import ConfigError, MesosActorError
-from ...protocol.known_masters import KnownMasters
-from ...protocol.rows.tasks import TaskRow
-from ...runtime.config_values import master_addresses
-from ...runtime.connection import Connection
-from ...runtime.local_processes import QUICK, ChildProcess, ClusterProcesses, LocalProcess, free_ports
-from ..any_cluster import AnyScheduler
-from .forking import fork_daemon
-from .local_scheduler import LocalScheduler
+from mesos_actor.actors.framework import Framework
+from mesos_actor.protocol.environment import TEST_MASTERS
+from mesos_actor.protocol.errors import ConfigError, MesosActorError
+from mesos_actor.protocol.known_masters import KnownMasters
+from mesos_actor.protocol.rows.tasks import TaskRow
+from mesos_actor.runtime.config_values import master_addresses
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.local_processes import QUICK, ChildProcess, ClusterProcesses, LocalProcess, free_ports
+from mesos_actor.simulation.any_cluster import AnyScheduler
+from mesos_actor.simulation.pytest_plugin.forking import fork_daemon
+from mesos_actor.simulation.pytest_plugin.local_scheduler import LocalScheduler
 
 F = TypeVar("F", bound=Framework)
 END_LIMIT_S = 10.0

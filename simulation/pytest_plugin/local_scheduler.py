@@ -9,9 +9,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
-from ...actors.framework import Framework
-from ...runtime.connection import Connection
-from ...runtime.session import Session, running
+from mesos_actor.actors.framework import Framework
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.session import Session, running
 
 F = TypeVar("F", bound=Framework)
 END_LIMIT_S = 15.0

@@ -23,10 +23,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from ..cluster.cluster import SimCluster
-    from ..recording import Recording
-    from ..runs.replay import Replay
-    from .local_cluster import LocalCluster
+    from mesos_actor.simulation.cluster.cluster import SimCluster
+    from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster
+    from mesos_actor.simulation.recording import Recording
+    from mesos_actor.simulation.runs.replay import Replay
 
 _SIMULATOR = "mesos_actor.simulation.recording"
 """This module is loaded as soon as a test module imports the simulator."""
@@ -99,8 +99,8 @@ _TOLD: pytest.StashKey[BaseException] = pytest.StashKey()
 
 
 def _read(path: Path) -> Replay:
-    from ...protocol.errors import InvalidInput
-    from ..runs.replay import read_replay
+    from mesos_actor.protocol.errors import InvalidInput
+    from mesos_actor.simulation.runs.replay import read_replay
 
     try:
         found = read_replay(path)
@@ -187,8 +187,8 @@ def _doubts(item: pytest.Item) -> list[str]:
 
 def _recall_failure(machine: str, root: Path) -> list[str]:
     """Return what has changed since this state machine failed. Hypothesis forgets an example that passes, silently."""
-    from ...protocol.errors import InvalidInput
-    from ..runs.replay import DIRECTORY, path_for, read_replay
+    from mesos_actor.protocol.errors import InvalidInput
+    from mesos_actor.simulation.runs.replay import DIRECTORY, path_for, read_replay
 
     path = path_for(machine, root / DIRECTORY)
     if not machine or not path.exists():
@@ -224,7 +224,7 @@ def _story(item: pytest.Item, error: BaseException) -> list[tuple[str, str]]:
     if item.stash.get(_TOLD, None) is error:
         return []
     item.stash[_TOLD] = error
-    from .reporting import Failure
+    from mesos_actor.simulation.pytest_plugin.reporting import Failure
 
     failure = Failure(item, recording, error)
     sections = _attempt("simulation", lambda: failure.text(item.config.option.sim_trace))
@@ -306,7 +306,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
     if _SIMULATOR not in sys.modules and "sim" not in getattr(item, "fixturenames", ()):
         return (yield)
     try:
-        from .. import recording
+        from mesos_actor.simulation import recording
     except ImportError:
         return (yield)  # on Windows; the fixture raises this error again, for its test alone
 
@@ -326,7 +326,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
 @pytest.fixture(scope="session")
 def _mesos_actor_slurm_dir() -> Iterator[str]:
     """A directory with our `sbatch` and its siblings."""
-    from ...features.slurm.shell.commands import write_commands
+    from mesos_actor.features.slurm.shell.commands import write_commands
 
     with tempfile.TemporaryDirectory(prefix="mesos-actor-slurm-") as directory:
         write_commands(directory)
@@ -336,7 +336,7 @@ def _mesos_actor_slurm_dir() -> Iterator[str]:
 @pytest.fixture
 def _mesos_actor_no_cluster(_mesos_actor_slurm_dir: str) -> Iterator[pytest.MonkeyPatch]:
     """Keep the test and its subprocesses from every real cluster, also from a real Slurm."""
-    from ...protocol.environment import NO_MASTERS, TEST_MASTERS
+    from mesos_actor.protocol.environment import NO_MASTERS, TEST_MASTERS
 
     with pytest.MonkeyPatch.context() as patch:  # not the test's own, which the test may undo
         patch.setenv(TEST_MASTERS, NO_MASTERS)
@@ -353,7 +353,7 @@ def _mesos_actor_guard_first(request: pytest.FixtureRequest) -> Iterator[None]:
 
     from unittest import mock
 
-    from ...protocol.environment import NO_MASTERS, TEST_MASTERS
+    from mesos_actor.protocol.environment import NO_MASTERS, TEST_MASTERS
 
     path = os.pathsep.join([request.getfixturevalue("_mesos_actor_slurm_dir"), *os.get_exec_path()])
 
@@ -369,8 +369,8 @@ def sim(request: pytest.FixtureRequest, _mesos_actor_no_cluster: pytest.MonkeyPa
     `@pytest.mark.sim(agents=5, masters=1, …)` gives other arguments to `mesos_actor.testing.cluster`;
     `chances=Chances(…)` lets the seed draw faults as well.
     """
-    from .. import recording
-    from .reporting import make_sim
+    from mesos_actor.simulation import recording
+    from mesos_actor.simulation.pytest_plugin.reporting import make_sim
 
     current = recording.current
     assert current is not None
@@ -385,8 +385,8 @@ def cluster(
 ) -> Iterator[LocalCluster]:
     """A real cluster for one test: one master and two agents as processes on this host, or with `--cluster-masters` the
     one that is named. Every client in the test and in its subprocesses reaches this cluster, and no other."""
-    from ...protocol.environment import MASTERS, TEST_MASTERS
-    from .local_cluster import LocalCluster
+    from mesos_actor.protocol.environment import MASTERS, TEST_MASTERS
+    from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster
 
     monkeypatch = _mesos_actor_no_cluster
     with LocalCluster(tmp_path, masters=request.config.option.cluster_masters, fork=True) as local:

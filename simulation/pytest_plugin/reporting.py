@@ -14,22 +14,22 @@ from typing import Any
 import msgspec
 import pytest
 
-from ...protocol.errors import StorageError
-from ...protocol.task_state import Reason, TaskState
-from .. import recording as recordings
-from ..build import cluster
-from ..cluster.cluster import BrokenPromise, SimCluster
-from ..recording import Recording
-from ..runs import failure_report as diagram
-from ..runs.failure_report import Told, concerning, tell
-from ..runs.replay import DIRECTORY, Origin, Replay
-from ..runs.shrink import minimize
-from ..runs.story import tell_story, tell_workload
-from ..runs.trial import Broken, broken_by, met
-from ..world.faults import AnyFault
-from ..world.guards import is_library
-from ..world.kernel import ActorFailed
-from ..world.plan import Plan, SeededPlan
+from mesos_actor.protocol.errors import StorageError
+from mesos_actor.protocol.task_state import Reason, TaskState
+from mesos_actor.simulation import recording as recordings
+from mesos_actor.simulation.build import cluster
+from mesos_actor.simulation.cluster.cluster import BrokenPromise, SimCluster
+from mesos_actor.simulation.recording import Recording
+from mesos_actor.simulation.runs import failure_report as diagram
+from mesos_actor.simulation.runs.failure_report import Told, concerning, tell
+from mesos_actor.simulation.runs.replay import DIRECTORY, Origin, Replay
+from mesos_actor.simulation.runs.shrink import minimize
+from mesos_actor.simulation.runs.story import tell_story, tell_workload
+from mesos_actor.simulation.runs.trial import Broken, broken_by, met
+from mesos_actor.simulation.world.faults import AnyFault
+from mesos_actor.simulation.world.guards import is_library
+from mesos_actor.simulation.world.kernel import ActorFailed
+from mesos_actor.simulation.world.plan import Plan, SeededPlan
 
 STEPS = "by the steps of the state machine that hypothesis tells: they are a test when pasted into one"
 MAX_TRACE_LINES = 20_000

@@ -7,27 +7,27 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ...protocol import arrays, environment
-from ...protocol.messages.agents import KillTask, RunTasks
-from ...protocol.messages.base import Message
-from ...protocol.messages.checkpoints import ROLE as CHECKPOINTS
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.exec_sessions import OpenAttachment, OpenForward, SpawnExec
-from ...protocol.messages.scheduler import ArrayFinished, Update
-from ...protocol.messages.values import Task
-from ...protocol.ownership import DRAIN, PREEMPTION, VOLUME_MOVE
-from ...protocol.resources.bundle import Resources
-from ...protocol.task_state import TaskState
-from ...runtime.removal_text import removal_error
-from ..cluster.agents import SimAgent
-from ..cluster.cluster import SimCluster
-from ..judge.files import names_service
-from ..judge.record import NEVER, CheckpointSite, EndedBy, FileLoss, ImageWait, Process, Span
-from ..world.containers import FakeContainer
-from ..world.pulls import FakeWait
-from ..world.schedule import START_US
-from .readiness import Readiness
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol import arrays, environment
+from mesos_actor.protocol.messages.agents import KillTask, RunTasks
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.checkpoints import ROLE as CHECKPOINTS
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.exec_sessions import OpenAttachment, OpenForward, SpawnExec
+from mesos_actor.protocol.messages.scheduler import ArrayFinished, Update
+from mesos_actor.protocol.messages.values import Task
+from mesos_actor.protocol.ownership import DRAIN, PREEMPTION, VOLUME_MOVE
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.runtime.removal_text import removal_error
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.judge.files import names_service
+from mesos_actor.simulation.judge.record import NEVER, CheckpointSite, EndedBy, FileLoss, ImageWait, Process, Span
+from mesos_actor.simulation.recorder.readiness import Readiness
+from mesos_actor.simulation.world.containers import FakeContainer
+from mesos_actor.simulation.world.pulls import FakeWait
+from mesos_actor.simulation.world.schedule import START_US
 
 ADDRESS_WAIT_S = 31
 """A task waits 30 s for the addresses of services, and then fails."""

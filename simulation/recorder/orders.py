@@ -10,20 +10,20 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ...features.jobs.batch.checkpoints import read_lineages
-from ...features.jobs.batch.records import LEFTOVERS
-from ...features.jobs.batch.scheduler import Batch
-from ...features.jobs.cron import SCHEDULED_TIME
-from ...features.jobs.hosting.log import JobLog
-from ...features.jobs.hosting.submission import read_state
-from ...features.jobs.service.scheduler import Service
-from ...features.jobs.summary import AGAIN_LABEL, CRON_LABEL
-from ...features.pools.survey import describe_host
-from ...protocol import instructions
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.access import ApplyTeams, PutSecret, RemoveSecret, Teams
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import (
+from mesos_actor.features.jobs.batch.checkpoints import read_lineages
+from mesos_actor.features.jobs.batch.records import LEFTOVERS
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.cron import SCHEDULED_TIME
+from mesos_actor.features.jobs.hosting.log import JobLog
+from mesos_actor.features.jobs.hosting.submission import read_state
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL
+from mesos_actor.features.pools.survey import describe_host
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.access import ApplyTeams, PutSecret, RemoveSecret, Teams
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import (
     Instruct,
     KillByOperator,
     MarkAgentGone,
@@ -31,20 +31,20 @@ from ...protocol.messages.clients import (
     ReleaseRestored,
     SetRoleWeight,
 )
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
-from ...protocol.messages.jobs import SubmitJob
-from ...protocol.messages.operations import ChangeResources, MoveVolume
-from ...protocol.messages.questions import OperationResult, Query, QueryResult, Refused
-from ...protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
-from ...protocol.messages.scheduler import Subscribe, Teardown
-from ...protocol.validation.hosts import pool_error
-from ..cluster.clients import FINAL_REFUSALS
-from ..cluster.cluster import SimCluster
-from ..cluster.frameworks import SimFramework
-from ..cluster.intruder import INTRUDER
-from ..judge.files import read_file
-from ..judge.record import (
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
+from mesos_actor.protocol.messages.jobs import SubmitJob
+from mesos_actor.protocol.messages.operations import ChangeResources, MoveVolume
+from mesos_actor.protocol.messages.questions import OperationResult, Query, QueryResult, Refused
+from mesos_actor.protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
+from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
+from mesos_actor.protocol.validation.hosts import pool_error
+from mesos_actor.simulation.cluster.clients import FINAL_REFUSALS
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.frameworks import SimFramework
+from mesos_actor.simulation.cluster.intruder import INTRUDER
+from mesos_actor.simulation.judge.files import read_file
+from mesos_actor.simulation.judge.record import (
     NEVER,
     Cordon,
     CronJob,
@@ -62,7 +62,7 @@ from ..judge.record import (
     TimeLimitOrder,
     Version,
 )
-from .ledger import ports_of
+from mesos_actor.simulation.recorder.ledger import ports_of
 
 SCHEDULERS = "schedulers"
 """How the names of the hosts begin on which the masters run the jobs' schedulers."""

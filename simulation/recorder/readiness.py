@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections import Counter
 
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import ProbeResult, StartCheck
-from ...protocol.messages.values import HEALTH, READINESS, Check
-from ..cluster.cluster import SimCluster
-from ..judge.record import Span
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ProbeResult, StartCheck
+from mesos_actor.protocol.messages.values import HEALTH, READINESS, Check
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.judge.record import Span
 
 
 class _Probed:

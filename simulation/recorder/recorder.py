@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ...actors.agent_parts.gpu_use import describe_cards
-from ...protocol.messages.base import Message
-from ...protocol.messages.hosts import HostEnding
-from ..checks.base import ClusterInvariant
-from ..cluster.agents import SimAgent
-from ..cluster.cloud import Instance
-from ..cluster.cluster import SimCluster
-from ..cluster.masters import SimRestore
-from ..judge.record import NEVER, Host, Order, Record, Rental, Restore, Sickness, Stop, VolumeCopy
-from ..world.schedule import START_US
-from ..world.trace import Event
-from .ledger import Ledger, ports_of, seconds_of
-from .orders import Orders
-from .troubles import Troubles
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.agent_parts.gpu_use import describe_cards
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.hosts import HostEnding
+from mesos_actor.simulation.checks.base import ClusterInvariant
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cloud import Instance
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.masters import SimRestore
+from mesos_actor.simulation.judge.record import NEVER, Host, Order, Record, Rental, Restore, Sickness, Stop, VolumeCopy
+from mesos_actor.simulation.recorder.ledger import Ledger, ports_of, seconds_of
+from mesos_actor.simulation.recorder.orders import Orders
+from mesos_actor.simulation.recorder.troubles import Troubles
+from mesos_actor.simulation.world.schedule import START_US
+from mesos_actor.simulation.world.trace import Event
 
 
 class Recorder:

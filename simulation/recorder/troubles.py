@@ -5,16 +5,16 @@ from __future__ import annotations
 import math
 from itertools import combinations, starmap
 
-from ...actors.actor import SECOND_US
-from ...protocol.messages.health import rest_us
-from ..cluster.agents import SimAgent
-from ..cluster.cloud import Weather
-from ..cluster.cluster import SimCluster
-from ..judge.outages import LASTING_S, RECOVERY_S
-from ..judge.record import NEVER, Trouble, TroubleKind
-from ..world.agent_ports import passes_by_default
-from ..world.host import Host
-from .ledger import seconds_of
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol.messages.health import rest_us
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cloud import Weather
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.judge.outages import LASTING_S, RECOVERY_S
+from mesos_actor.simulation.judge.record import NEVER, Trouble, TroubleKind
+from mesos_actor.simulation.recorder.ledger import seconds_of
+from mesos_actor.simulation.world.agent_ports import passes_by_default
+from mesos_actor.simulation.world.host import Host
 
 FIRST_ELECTION_S = 3
 SLOW_DISK_US = 3 * SECOND_US

@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...features.user_actors.api import error_of
-from ...features.user_actors.frames import REPLIES, REQUESTS, Outcome, Reply, Request
-from ...protocol.messages.lane import LaneFrame
+from mesos_actor.features.user_actors.api import error_of
+from mesos_actor.features.user_actors.frames import REPLIES, REQUESTS, Outcome, Reply, Request
+from mesos_actor.protocol.messages.lane import LaneFrame
 
 
 class CallEvent(NamedTuple):

@@ -12,16 +12,16 @@ from typing import Any
 
 import msgspec
 
-from ...protocol.ids import Address, node_of
-from ...protocol.messages.lane import LaneFrame
-from ...protocol.messages.scheduler import Accept, Update
-from ...protocol.messages.values import Status
-from ...protocol.task_state import TaskState
-from ..world.callbacks import Callback
-from ..world.faults import AnyFault, Counted
-from ..world.schedule import START_US
-from ..world.trace import HUMBLE, OFTEN, Event
-from ..world.world import World
+from mesos_actor.protocol.ids import Address, node_of
+from mesos_actor.protocol.messages.lane import LaneFrame
+from mesos_actor.protocol.messages.scheduler import Accept, Update
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.world.callbacks import Callback
+from mesos_actor.simulation.world.faults import AnyFault, Counted
+from mesos_actor.simulation.world.schedule import START_US
+from mesos_actor.simulation.world.trace import HUMBLE, OFTEN, Event
+from mesos_actor.simulation.world.world import World
 
 MAX_LINES = 8
 MAX_FAULTS = 3
@@ -105,7 +105,7 @@ def concerning(world: World, text: str) -> list[Told]:
 
 
 def _calls_of_actors(world: World, frames: Iterable[Event], about: Sequence[str]) -> Iterable[Told]:
-    from .actor_calls import CallReader
+    from mesos_actor.simulation.runs.actor_calls import CallReader
 
     reader = CallReader()
     for event in frames:

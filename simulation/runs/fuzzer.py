@@ -17,17 +17,17 @@ from pathlib import Path
 
 import msgspec
 
-from ...protocol.errors import InternalError, MesosActorError
-from ..cluster.cluster import BrokenPromise
-from ..drawing.queues import draw_queue_scene
-from ..drawing.tiny_runs import draw_tiny_runs
-from ..drawing.trials import draw_trial
-from .failure_report import first_difference, tell
-from .reach import Lines, record_lines
-from .replay import DIRECTORY, Replay
-from .shrink import LIMIT_S, MAX_RUNS, Shrinker
-from .story import tell_story, tell_workload
-from .trial import Broken, Trial, TrialRun, play
+from mesos_actor.protocol.errors import InternalError, MesosActorError
+from mesos_actor.simulation.cluster.cluster import BrokenPromise
+from mesos_actor.simulation.drawing.queues import draw_queue_scene
+from mesos_actor.simulation.drawing.tiny_runs import draw_tiny_runs
+from mesos_actor.simulation.drawing.trials import draw_trial
+from mesos_actor.simulation.runs.failure_report import first_difference, tell
+from mesos_actor.simulation.runs.reach import Lines, record_lines
+from mesos_actor.simulation.runs.replay import DIRECTORY, Replay
+from mesos_actor.simulation.runs.shrink import LIMIT_S, MAX_RUNS, Shrinker
+from mesos_actor.simulation.runs.story import tell_story, tell_workload
+from mesos_actor.simulation.runs.trial import Broken, Trial, TrialRun, play
 
 CHUNK = 8
 """The most seeds that one process is given at a time."""

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from ...actors.actor import SECOND_US
-from ..cluster.cluster import SimCluster, UnfitJob
-from ..judge.files import BatchFile, ServiceFile
-from ..judge.record import NEVER, JobTrace, Process, Record, Span
-from ..world.faults import AnyFault, Isolate
-from .trial import Trial, TrialRun
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.simulation.cluster.cluster import SimCluster, UnfitJob
+from mesos_actor.simulation.judge.files import BatchFile, ServiceFile
+from mesos_actor.simulation.judge.record import NEVER, JobTrace, Process, Record, Span
+from mesos_actor.simulation.runs.trial import Trial, TrialRun
+from mesos_actor.simulation.world.faults import AnyFault, Isolate
 
 
 class Downtime(NamedTuple):

@@ -11,10 +11,9 @@ from pathlib import Path
 import msgspec
 
 from mesos_actor._version import __version__
-
-from ...protocol.errors import InvalidInput, StorageError
-from ..world.faults import AnyFault
-from .trial import Broken, Trial
+from mesos_actor.protocol.errors import InvalidInput, StorageError
+from mesos_actor.simulation.runs.trial import Broken, Trial
+from mesos_actor.simulation.world.faults import AnyFault
 
 FORMAT = 1
 DIRECTORY = ".sim-failures"

@@ -17,10 +17,11 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, node_of
-from ..cluster.workload import AnyStep, ApplyPool, RunJob
-from ..world.faults import (
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, node_of
+from mesos_actor.simulation.cluster.workload import AnyStep, ApplyPool, RunJob
+from mesos_actor.simulation.runs.trial import Broken, ClusterShape, Trial, TrialRun, play
+from mesos_actor.simulation.world.faults import (
     AnyFault,
     Break,
     Crash,
@@ -37,8 +38,7 @@ from ..world.faults import (
     hosts_of,
     place_of,
 )
-from ..world.schedule import START_US
-from .trial import Broken, ClusterShape, Trial, TrialRun, play
+from mesos_actor.simulation.world.schedule import START_US
 
 T = TypeVar("T")
 MAX_RUNS = 600

@@ -10,14 +10,14 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ...actors.actor import SECOND_US
-from ...protocol import instructions
-from ..cluster import workload
-from ..cluster.cluster import SimCluster
-from ..cluster.workload import AnyStep
-from ..judge.promises import Breach
-from ..judge.record import NEVER, EndedBy, Process, Record
-from ..world.faults import AnyFault, Counted
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol import instructions
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.workload import AnyStep
+from mesos_actor.simulation.judge.promises import Breach
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process, Record
+from mesos_actor.simulation.world.faults import AnyFault, Counted
 
 COLUMNS = 48
 """The width of the timeline's bars."""

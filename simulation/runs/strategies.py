@@ -18,20 +18,29 @@ from hypothesis.control import cleanup
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ...protocol.ids import FrameworkId
-from ...protocol.messages.scheduler import Teardown
-from .. import recording
-from ..build import cluster
-from ..cluster.agents import SimAgent
-from ..cluster.cluster import MAX_UNREST, SimCluster
-from ..cluster.frameworks import SimFramework
-from ..cluster.workload import AddAgent, AnyStep, DoChores, KillTask, RunJob, Transfer, Weigh, sleepers
-from ..drawing.days import draw_guests
-from ..world.faults import EVICTIONS, KINDS, RandomFaults
-from ..world.plan import Plan
-from ..world.world import NotReached
-from .trial import CALM_BOUND_S
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.simulation import recording
+from mesos_actor.simulation.build import cluster
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cluster import MAX_UNREST, SimCluster
+from mesos_actor.simulation.cluster.frameworks import SimFramework
+from mesos_actor.simulation.cluster.workload import (
+    AddAgent,
+    AnyStep,
+    DoChores,
+    KillTask,
+    RunJob,
+    Transfer,
+    Weigh,
+    sleepers,
+)
+from mesos_actor.simulation.drawing.days import draw_guests
+from mesos_actor.simulation.runs.trial import CALM_BOUND_S
+from mesos_actor.simulation.world.faults import EVICTIONS, KINDS, RandomFaults
+from mesos_actor.simulation.world.plan import Plan
+from mesos_actor.simulation.world.world import NotReached
 
 SIM_SETTINGS = settings(
     deadline=None, report_multiple_bugs=False, phases=[phase for phase in Phase if phase is not Phase.explain]

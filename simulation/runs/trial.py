@@ -11,16 +11,16 @@ import re
 import msgspec
 from msgspec.structs import replace
 
-from ...actors.actor import SECOND_US
-from ...protocol.messages.health import GpuReading, GpusMeasured
-from ...protocol.messages.scheduler import EXPIRED
-from ...raft.node_settings import NodeSettings
-from ..build import cluster
-from ..cluster.agents import SimAgent
-from ..cluster.cluster import SimCluster
-from ..cluster.workload import AnyStep
-from ..judge.promises import SLOW_CAUSES
-from ..world.faults import (
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol.messages.health import GpuReading, GpusMeasured
+from mesos_actor.protocol.messages.scheduler import EXPIRED
+from mesos_actor.raft.node_settings import NodeSettings
+from mesos_actor.simulation.build import cluster
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.workload import AnyStep
+from mesos_actor.simulation.judge.promises import SLOW_CAUSES
+from mesos_actor.simulation.world.faults import (
     AnyFault,
     Crash,
     Cut,
@@ -31,10 +31,10 @@ from ..world.faults import (
     Stop,
     hosts_of,
 )
-from ..world.kernel import ActorFailed, WorldSettings
-from ..world.network import NetworkSettings
-from ..world.plan import Plan
-from ..world.world import InvariantViolation, NotReached
+from mesos_actor.simulation.world.kernel import ActorFailed, WorldSettings
+from mesos_actor.simulation.world.network import NetworkSettings
+from mesos_actor.simulation.world.plan import Plan
+from mesos_actor.simulation.world.world import InvariantViolation, NotReached
 
 HISTORY_MS = 400 * 24 * 3_600_000
 HEALTH_CHECK_SETTINGS = {"health_check_interval_ms": 10_000, "health_check_timeout_ms": 5_000}

@@ -9,11 +9,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ...actors.actor import SECOND_US
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import FrameworkId, id_number
-from ...protocol.resources.bundle import MILLI
-from .workload import MAX_JOBS, LoggedJob, Size, Workload
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId, id_number
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.simulation.what_if.workload import MAX_JOBS, LoggedJob, Size, Workload
 
 MIB = 1 << 20
 

@@ -13,10 +13,10 @@ import zlib
 from collections.abc import Iterator
 from pathlib import Path
 
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import role_error
-from ...protocol.resources.bundle import MILLI
-from .workload import HostGroup, LoggedJob, Size, Workload, parse_hosts
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import role_error
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.simulation.what_if.workload import HostGroup, LoggedJob, Size, Workload, parse_hosts
 
 CSV_COLUMNS = ["submit_s", "run_s", "limit_s", "tasks", "cpus", "mem_mib", "gpus", "user", "role"]
 """The last one is optional."""

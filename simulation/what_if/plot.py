@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from html import escape
 from typing import NamedTuple
 
-from .replay import JobOutcome, Period
-from .report import WIDTH_NAMES, ReplayReport, width_class_of, width_of
+from mesos_actor.simulation.what_if.replay import JobOutcome, Period
+from mesos_actor.simulation.what_if.report import WIDTH_NAMES, ReplayReport, width_class_of, width_of
 
 COLOURS = ("#56b4e9", "#009e73", "#e69f00", "#b8336a")
 """From narrow to wide."""

@@ -11,25 +11,25 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ...actors.actor import SECOND_US
-from ...features.jobs.batch.scheduler import Batch
-from ...features.jobs.hosting.submission import Submission
-from ...features.jobs.specs.jobs import batch_spec
-from ...protocol.environment import INDEX
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ContainerId, OperationId, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import Order, Query, QueryResult, TimeRequest
-from ...protocol.messages.containers import ContainerExited, LaunchContainer
-from ...protocol.messages.hosts import ApplyPool
-from ...protocol.messages.scheduler import OperationResult, Refused
-from ...protocol.ports import BasePort, Outlet
-from ...protocol.resources.bundle import MILLI
-from ..build import cluster
-from ..world.commands import Run
-from ..world.kernel import WorldSettings
-from ..world.process import is_dead_timer
-from .workload import LoggedJob, Workload
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.protocol.environment import INDEX
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Order, Query, QueryResult, TimeRequest
+from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
+from mesos_actor.protocol.messages.hosts import ApplyPool
+from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
+from mesos_actor.protocol.ports import BasePort, Outlet
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.simulation.build import cluster
+from mesos_actor.simulation.what_if.workload import LoggedJob, Workload
+from mesos_actor.simulation.world.commands import Run
+from mesos_actor.simulation.world.kernel import WorldSettings
+from mesos_actor.simulation.world.process import is_dead_timer
 
 DAY_MS = 86_400_000
 QUIET_MASTER = {

@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from statistics import fmean
 from typing import TypedDict
 
-from ...protocol.resources.bundle import MILLI
-from .replay import JobOutcome
-from .workload import ODDITIES, LoggedJob, Size, Workload
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.simulation.what_if.replay import JobOutcome
+from mesos_actor.simulation.what_if.workload import ODDITIES, LoggedJob, Size, Workload
 
 WIDTH_BOUNDS = {"cpus": (1, 8, 32), "gpus": (0, 1, 4)}
 WIDTH_NAMES = {"cpus": ("1", "2-8", "9-32", "33+"), "gpus": ("0", "1", "2-4", "5+")}

@@ -10,11 +10,11 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.errors import InvalidInput
-from ...protocol.messages.bounds import MAX_GANG_TASKS
-from ...protocol.messages.hosts import Pool
-from ...protocol.resources.bundle import MILLI
-from ...protocol.resources.text import milli_of
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
+from mesos_actor.protocol.messages.hosts import Pool
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.resources.text import milli_of
 
 MAX_HOSTS = 10_000
 MAX_JOBS = 2_000_000

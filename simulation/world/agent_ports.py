@@ -7,16 +7,16 @@ from collections.abc import Callable, Iterator, Mapping
 
 import msgspec
 
-from ...isolation.checks.port import Probe
-from ...isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
-from ...isolation.exec_sessions.input_queue import InputQueue
-from ...isolation.exec_sessions.output_queue import OutputQueue
-from ...isolation.pipeline.helper_process import FetchError
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ContainerId, Principal, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.checkpoints import ROLE, DirectoriesMerged, MergeDirectories
-from ...protocol.messages.containers import (
+from mesos_actor.isolation.checks.port import Probe
+from mesos_actor.isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
+from mesos_actor.isolation.exec_sessions.input_queue import InputQueue
+from mesos_actor.isolation.exec_sessions.output_queue import OutputQueue
+from mesos_actor.isolation.pipeline.helper_process import FetchError
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.checkpoints import ROLE, DirectoriesMerged, MergeDirectories
+from mesos_actor.protocol.messages.containers import (
     LISTENERS,
     DiskSpace,
     LookAtDisk,
@@ -27,7 +27,7 @@ from ...protocol.messages.containers import (
     StartCheck,
     TemplatesRendered,
 )
-from ...protocol.messages.exec_sessions import (
+from mesos_actor.protocol.messages.exec_sessions import (
     CloseExec,
     ControlExec,
     EndAttachment,
@@ -39,7 +39,7 @@ from ...protocol.messages.exec_sessions import (
     SpawnExec,
     WriteExec,
 )
-from ...protocol.messages.operations import (
+from mesos_actor.protocol.messages.operations import (
     EndTransfer,
     RunTransfer,
     TendVolume,
@@ -47,11 +47,11 @@ from ...protocol.messages.operations import (
     VolumeDirectory,
     VolumeTended,
 )
-from ...protocol.messages.values import HTTP, HTTPS
-from ...protocol.ownership import LOCAL
-from ...protocol.ports import Outlet
-from .checkpoints import FakeCheckpoints
-from .http import AnsweringPort
+from mesos_actor.protocol.messages.values import HTTP, HTTPS
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.simulation.world.checkpoints import FakeCheckpoints
+from mesos_actor.simulation.world.http import AnsweringPort
 
 Probes = Callable[[StartCheck], bool | None]
 """Decides whether a probe passes now. None: the task does not answer."""
@@ -270,7 +270,7 @@ class FakeTemplates(AnsweringPort):
         self._files = files
 
     def answers(self, message: Message) -> Iterator[Message]:
-        from ...isolation.pipeline.template_process import render
+        from mesos_actor.isolation.pipeline.template_process import render
 
         if isinstance(message, RenderTemplates):
             name = message.launch.container_id

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple
 
-from .guards import guard_package_of
-from .schedule import Schedule
+from mesos_actor.simulation.world.guards import guard_package_of
+from mesos_actor.simulation.world.schedule import Schedule
 
 MAX_CALLBACKS = 20_000
 """The newest calls that are kept."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-from ...protocol import environment
-from ...protocol.messages.checkpoints import ROLE
-from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.operations import VolumeDirectory
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.messages.checkpoints import ROLE
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.operations import VolumeDirectory
 
 Contents = dict[tuple[str, str], float]
 """A job's id and a task's id -> up to which true time, in microseconds, the folder has what that task has written."""

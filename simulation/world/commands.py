@@ -9,8 +9,8 @@ import shlex
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.environment import INDEX, LAUNCH, TASK_ID
-from ...protocol.messages.containers import ImageFacts, LaunchContainer
+from mesos_actor.protocol.environment import INDEX, LAUNCH, TASK_ID
+from mesos_actor.protocol.messages.containers import ImageFacts, LaunchContainer
 
 _SEPARATORS = (";", "\n", "&&", "||")
 _TOKEN = re.compile(r"""#.*|&&|\|\||[;\n]|(?:'[^']*'|"(?:\\.|[^"\\])*"|\\[\s\S]|(?!&&|\|\|)[^\s;])+""")

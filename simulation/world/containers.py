@@ -13,13 +13,13 @@ from typing import Any, Protocol
 
 import msgspec
 
-from ...isolation.disk.fullness import Space
-from ...isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES, WAKE_PROBES
-from ...isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter, recovered_of
-from ...isolation.pipeline.leases import Leases
-from ...protocol.ids import Address, ContainerId, FrameworkId, Principal, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.containers import (
+from mesos_actor.isolation.disk.fullness import Space
+from mesos_actor.isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES, WAKE_PROBES
+from mesos_actor.isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter, recovered_of
+from mesos_actor.isolation.pipeline.leases import Leases
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import (
     CollectGarbage,
     ContainerExited,
     ContainerFailed,
@@ -52,16 +52,16 @@ from ...protocol.messages.containers import (
     Usage,
     WriteFile,
 )
-from ...protocol.messages.health import LAUNCHER
-from ...protocol.messages.values import DirectoryEntry
-from ...protocol.ownership import LOCAL
-from ...protocol.ports import BasePort, Outlet
-from ...protocol.retention import Action, decide_what_goes, wanted_room
-from ...protocol.shared_reads import read_whole_files
-from ...protocol.validation.network import published_error
-from ...runtime.removal_text import removal_error
-from .commands import Run, run_of
-from .pulls import FakePulls, HostImages
+from mesos_actor.protocol.messages.health import LAUNCHER
+from mesos_actor.protocol.messages.values import DirectoryEntry
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ports import BasePort, Outlet
+from mesos_actor.protocol.retention import Action, decide_what_goes, wanted_room
+from mesos_actor.protocol.shared_reads import read_whole_files
+from mesos_actor.protocol.validation.network import published_error
+from mesos_actor.runtime.removal_text import removal_error
+from mesos_actor.simulation.world.commands import Run, run_of
+from mesos_actor.simulation.world.pulls import FakePulls, HostImages
 
 SPAWN_US = 1_000
 """From a launch to ContainerStarted, and from a signal to the end."""

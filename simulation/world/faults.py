@@ -14,7 +14,7 @@ from typing import Literal
 
 import msgspec
 
-from ...protocol.errors import ConfigError
+from mesos_actor.protocol.errors import ConfigError
 
 Fate = tuple[int, ...]
 """What happens to one message: for each copy that arrives, its extra delay in microseconds. Empty: it is lost."""

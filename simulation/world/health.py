@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
-from ...actors.settings import AgentSettings
-from ...isolation.health.port import HealthCheck, HealthPort, Meter
-from ...protocol.ids import ContainerId
-from ...protocol.messages.health import GPU_INTERVAL_US, GpusCounted, GpusMeasured
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.isolation.health.port import HealthCheck, HealthPort, Meter
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.health import GPU_INTERVAL_US, GpusCounted, GpusMeasured
 
 T = TypeVar("T")
 

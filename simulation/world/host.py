@@ -8,18 +8,18 @@ from typing import Any, Protocol
 
 import msgspec
 
-from ...actors.actor import ActorLike
-from ...protocol.errors import ConfigError, DiskFull, StorageError
-from ...protocol.ids import Address, Node, Principal, address, local
-from ...protocol.messages.base import Message
-from ...protocol.ports import Port
-from ...raft.files import Files
-from ...runtime.actor_system import Factory
-from ...runtime.supervisor import INTENSITY, RestartType, Supervisor
-from .kernel import Kernel
-from .machine import Machine
-from .plan import FAILED
-from .process import Process, ProcessOver
+from mesos_actor.actors.actor import ActorLike
+from mesos_actor.protocol.errors import ConfigError, DiskFull, StorageError
+from mesos_actor.protocol.ids import Address, Node, Principal, address, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.ports import Port
+from mesos_actor.raft.files import Files
+from mesos_actor.runtime.actor_system import Factory
+from mesos_actor.runtime.supervisor import INTENSITY, RestartType, Supervisor
+from mesos_actor.simulation.world.kernel import Kernel
+from mesos_actor.simulation.world.machine import Machine
+from mesos_actor.simulation.world.plan import FAILED
+from mesos_actor.simulation.world.process import Process, ProcessOver
 
 NEVER_US = 1 << 62
 RESERVE = 30

@@ -10,9 +10,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, Principal, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.http import (
+from mesos_actor.protocol.ids import Address, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import (
     AbortResponse,
     AwaitDrain,
     ClosePeer,
@@ -27,9 +27,9 @@ from ...protocol.messages.http import (
     PathContents,
     PeerMessage,
 )
-from ...protocol.messages.values import DirectoryEntry
-from ...protocol.ports import BasePort
-from .containers import Survivors
+from mesos_actor.protocol.messages.values import DirectoryEntry
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.simulation.world.containers import Survivors
 
 AGENT = local("agent")
 

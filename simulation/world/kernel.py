@@ -6,12 +6,12 @@ from collections.abc import Callable, Sized
 
 import msgspec
 
-from ...protocol.messages.base import Message
-from ...transport.codec import read_frame
-from .network import Network, NetworkSettings
-from .plan import Plan
-from .schedule import Schedule
-from .trace import Trace
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.simulation.world.network import Network, NetworkSettings
+from mesos_actor.simulation.world.plan import Plan
+from mesos_actor.simulation.world.schedule import Schedule
+from mesos_actor.simulation.world.trace import Trace
+from mesos_actor.transport.codec import read_frame
 
 
 class WorldSettings(msgspec.Struct, frozen=True, kw_only=True):

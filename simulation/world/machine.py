@@ -6,15 +6,15 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Iterable
 
-from ...protocol.errors import MesosActorError
-from ...protocol.ids import Principal
-from ...protocol.messages.base import Record
-from ...raft.memory_files import MemoryFiles
-from ...runtime.actor_system import Write
-from ...runtime.store import decode_rows, encode_writes
-from .faults import DISK, Fate, Slow
-from .kernel import Kernel
-from .plan import FAILED, NORMAL
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.base import Record
+from mesos_actor.raft.memory_files import MemoryFiles
+from mesos_actor.runtime.actor_system import Write
+from mesos_actor.runtime.store import decode_rows, encode_writes
+from mesos_actor.simulation.world.faults import DISK, Fate, Slow
+from mesos_actor.simulation.world.kernel import Kernel
+from mesos_actor.simulation.world.plan import FAILED, NORMAL
 
 Rows = dict[tuple[str, str], bytes]
 Batch = dict[tuple[str, str], bytes | None]

@@ -28,16 +28,16 @@ from math import floor
 
 import msgspec
 
-from ...protocol.errors import LocalError, PeerError
-from ...protocol.ids import Address, Node, Principal, actor_of, address, node_of
-from ...protocol.messages.base import Message
-from ...transport.codec import Batch, read_frame
-from ...transport.link import FrameVerdict, Incoming, Outgoing
-from ...transport.settings import LISTENER_INTERVALS
-from ...transport.transport import Deliver, LinkLost
-from .faults import Fate
-from .plan import NORMAL, Plan
-from .schedule import Schedule
+from mesos_actor.protocol.errors import LocalError, PeerError
+from mesos_actor.protocol.ids import Address, Node, Principal, actor_of, address, node_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.simulation.world.faults import Fate
+from mesos_actor.simulation.world.plan import NORMAL, Plan
+from mesos_actor.simulation.world.schedule import Schedule
+from mesos_actor.transport.codec import Batch, read_frame
+from mesos_actor.transport.link import FrameVerdict, Incoming, Outgoing
+from mesos_actor.transport.settings import LISTENER_INTERVALS
+from mesos_actor.transport.transport import Deliver, LinkLost
 
 _LATE = FrameVerdict.LATE
 _FOREVER_US = 1 << 62

@@ -29,8 +29,8 @@ from typing import TypeVar
 
 import msgspec
 
-from ...protocol.errors import ConfigError, InvalidInput
-from .faults import (
+from mesos_actor.protocol.errors import ConfigError, InvalidInput
+from mesos_actor.simulation.world.faults import (
     DISK,
     FAILS,
     HOST_FIELDS,

@@ -8,19 +8,19 @@ import random
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from ...protocol.errors import ConfigError, MesosActorError, StorageError
-from ...protocol.ids import Address, Node, Principal, node_of
-from ...protocol.messages.base import Message, Record
-from ...protocol.messages.scheduler import Refused
-from ...protocol.ownership import LOCAL
-from ...protocol.ports import Port
-from ...runtime.actor_system import ActorSystem, Cell, Write
-from ...runtime.supervisor import Supervisor
-from ...transport.codec import decode_message, encode_message
-from .machine import Machine
-from .network import split_address
-from .plan import FAILED
-from .trace import ABBREVIATIONS, abbreviated
+from mesos_actor.protocol.errors import ConfigError, MesosActorError, StorageError
+from mesos_actor.protocol.ids import Address, Node, Principal, node_of
+from mesos_actor.protocol.messages.base import Message, Record
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ports import Port
+from mesos_actor.runtime.actor_system import ActorSystem, Cell, Write
+from mesos_actor.runtime.supervisor import Supervisor
+from mesos_actor.simulation.world.machine import Machine
+from mesos_actor.simulation.world.network import split_address
+from mesos_actor.simulation.world.plan import FAILED
+from mesos_actor.simulation.world.trace import ABBREVIATIONS, abbreviated
+from mesos_actor.transport.codec import decode_message, encode_message
 
 ROOM_RETRY_US = 200_000
 """Retry interval for syncs while the disk is full."""

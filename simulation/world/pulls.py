@@ -15,10 +15,10 @@ from functools import partial
 
 import msgspec
 
-from ...protocol.container_settings import ContainerSettings
-from ...protocol.fetching import FetchReport, Progress
-from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import LaunchContainer, ReportSlowStarts, SlowContainer
+from mesos_actor.protocol.container_settings import ContainerSettings
+from mesos_actor.protocol.fetching import FetchReport, Progress
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import LaunchContainer, ReportSlowStarts, SlowContainer
 
 STEP_S = 3
 BYTES_PER_S = 1 << 20

@@ -9,12 +9,12 @@ from typing import Any
 
 import msgspec
 
-from ...protocol import arrays
-from ...protocol.messages.agents import AcknowledgeUpdate
-from ...protocol.messages.base import Message
-from ...protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, Update
-from ...protocol.validation.task_queue import indexes_error
-from .schedule import START_US, Schedule
+from mesos_actor.protocol import arrays
+from mesos_actor.protocol.messages.agents import AcknowledgeUpdate
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, Update
+from mesos_actor.protocol.validation.task_queue import indexes_error
+from mesos_actor.simulation.world.schedule import START_US, Schedule
 
 TRACE_EVENTS = 100_000
 """The newest events that are kept; the digest covers all."""

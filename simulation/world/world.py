@@ -15,18 +15,18 @@ from collections.abc import Callable, Iterable
 from heapq import heappop
 from typing import Any
 
-from ...protocol.errors import ConfigError, StorageError
-from ...protocol.ids import Principal
-from ...protocol.messages.base import Message
-from . import faults
-from .callbacks import CallbackLog
-from .faults import AnyFault, Timed, hosts_of
-from .guards import guarded
-from .host import Host
-from .kernel import Kernel, WorldSettings
-from .plan import RESERVED, Plan
-from .schedule import START_US
-from .trace import OFTEN, Event
+from mesos_actor.protocol.errors import ConfigError, StorageError
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.simulation.world import faults
+from mesos_actor.simulation.world.callbacks import CallbackLog
+from mesos_actor.simulation.world.faults import AnyFault, Timed, hosts_of
+from mesos_actor.simulation.world.guards import guarded
+from mesos_actor.simulation.world.host import Host
+from mesos_actor.simulation.world.kernel import Kernel, WorldSettings
+from mesos_actor.simulation.world.plan import RESERVED, Plan
+from mesos_actor.simulation.world.schedule import START_US
+from mesos_actor.simulation.world.trace import OFTEN, Event
 
 SNAPSHOT = "snapshot-"
 MAX_STEPS_AT_ONCE = 1_000_000

@@ -7,7 +7,6 @@ import functools
 import subprocess
 import sys
 from graphlib import CycleError, TopologicalSorter
-from importlib.util import resolve_name
 from pathlib import Path
 
 import pytest
@@ -109,7 +108,7 @@ def _imports(path: Path) -> list[tuple[str, int]]:
         if isinstance(node, ast.Import):
             found += [(alias.name, node.lineno) for alias in node.names]
             continue
-        module = resolve_name("." * node.level + (node.module or ""), _name(path.parent))
+        module = node.module or ""  # ruff refuses relative imports
         inside = [f"{module}.{alias.name}" for alias in node.names]
         submodules = [name for name in inside if _is_module(name)]
         found += [(name, node.lineno) for name in submodules]
@@ -147,19 +146,6 @@ def test_a_feature_imports_only_the_features_before_it(feature: str) -> None:
 
 def test_every_feature_is_listed() -> None:
     assert {path.parent.name for path in (ROOT / "features").glob("*/__init__.py")} == set(FEATURES)
-
-
-def test_imports_inside_the_product_are_relative() -> None:
-    """An absolute one goes through a link in mesos_actor/, where an editor finds a second copy of every file."""
-    absolute = [
-        f"{_shown(path)}:{node.lineno}"
-        for path in modules(*MAY_IMPORT)
-        for node in _import_nodes(path)
-        for name in ([alias.name for alias in node.names] if isinstance(node, ast.Import) else [node.module or ""])
-        if not getattr(node, "level", 0) and name.removeprefix("mesos_actor.").partition(".")[0] in MAY_IMPORT
-    ]
-
-    assert absolute == []
 
 
 def _imported_by_name() -> dict[str, set[str]]:

@@ -6,8 +6,8 @@ import contextlib
 import ipaddress
 import socket
 
-from ...protocol.validation.network import is_loopback
-from .routes import Route, Routes, probe, split
+from mesos_actor.protocol.validation.network import is_loopback
+from mesos_actor.transport.routing.routes import Route, Routes, probe, split
 
 _IPV6_ADDR_PREFERENCES = 72
 _PREFER_SRC_PUBLIC = 2

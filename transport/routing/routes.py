@@ -22,9 +22,9 @@ from typing import NamedTuple, TypeVar
 
 import zmq
 
-from ...protocol.ids import Address, Node, node_of
-from ..security import Keys
-from . import socks
+from mesos_actor.protocol.ids import Address, Node, node_of
+from mesos_actor.transport.routing import socks
+from mesos_actor.transport.security import Keys
 
 T = TypeVar("T")
 

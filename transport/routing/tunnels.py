@@ -12,15 +12,15 @@ import contextlib
 import socket
 from collections.abc import Callable, Mapping
 
-from ...protocol.ids import Address, Principal, node_of
-from ...protocol.messages.agents import OpenTunnel
-from ...protocol.messages.base import Message
-from ...protocol.ownership import TRUSTED
-from ...protocol.ports import BasePort
-from ...protocol.senders import Sender
-from . import socks
-from .own_host import listening_at
-from .routes import PROBE_S, Routes, addresses_of, join, open_connection, receive, split
+from mesos_actor.protocol.ids import Address, Principal, node_of
+from mesos_actor.protocol.messages.agents import OpenTunnel
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.transport.routing import socks
+from mesos_actor.transport.routing.own_host import listening_at
+from mesos_actor.transport.routing.routes import PROBE_S, Routes, addresses_of, join, open_connection, receive, split
 
 MAILBOX = "tunnels"
 ACCEPTS: Mapping[type[Message], Sender] = {OpenTunnel: Sender.MASTER}

@@ -9,20 +9,20 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ....protocol.ids import Address
-from ....protocol.messages.agents import Vacate
-from ....protocol.messages.hosts import EVERY_HOST, POOL_ATTRIBUTE, DrainSelf, HostEnding
-from ....protocol.messages.values import FrameworkInfo
-from ....protocol.ownership import DRAIN
-from ....protocol.senders import Sender
-from ....protocol.task_state import TaskState
-from ...actor import SECOND_US, Context, handles
-from ...composition import on_event, timer
-from ...settings import AgentSettings
-from ..checkpoints import Checkpoints
-from ..registration import Registration
-from ..task_kills import TaskKills
-from ..workload import PoolLifetime, Workload
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.checkpoints import Checkpoints
+from mesos_actor.actors.agent_parts.registration import Registration
+from mesos_actor.actors.agent_parts.task_kills import TaskKills
+from mesos_actor.actors.agent_parts.workload import PoolLifetime, Workload
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.agents import Vacate
+from mesos_actor.protocol.messages.hosts import EVERY_HOST, POOL_ATTRIBUTE, DrainSelf, HostEnding
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.ownership import DRAIN
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TaskState
 
 TIMER = "departure"
 MAX_NOTICE_US = 60 * SECOND_US

@@ -14,20 +14,20 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ....protocol.ids import Address
-from ....protocol.messages.containers import ContainersRecovered
-from ....protocol.messages.hosts import EVERY_HOST, HOST_STOPS, StopHost
-from ....protocol.ownership import SHUTDOWN
-from ....protocol.senders import Sender
-from ...actor import SECOND_US, Context, handles
-from ...composition import timer
-from ...conditions import Conditions
-from ..executors import Executors
-from ..recovery import Recovery
-from ..registration import IDENTITY_KEY, Registration
-from ..task_kills import WARNING_MS, TaskKills
-from ..task_queues import TaskQueues
-from ..workload import HostedFramework, TaskRun, Workload
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent_parts.executors import Executors
+from mesos_actor.actors.agent_parts.recovery import Recovery
+from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
+from mesos_actor.actors.agent_parts.task_kills import WARNING_MS, TaskKills
+from mesos_actor.actors.agent_parts.task_queues import TaskQueues
+from mesos_actor.actors.agent_parts.workload import HostedFramework, TaskRun, Workload
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.conditions import Conditions
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.containers import ContainersRecovered
+from mesos_actor.protocol.messages.hosts import EVERY_HOST, HOST_STOPS, StopHost
+from mesos_actor.protocol.ownership import SHUTDOWN
+from mesos_actor.protocol.senders import Sender
 
 TIMER = "host-stop"
 POLL_US = 50_000

@@ -10,18 +10,41 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from ....protocol import releases
-from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, TaskId, node_of
-from ....protocol.messages.agents import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit, after_refusal, on_event, timer
+from mesos_actor.actors.conditions import bounded, obstacles
+from mesos_actor.actors.leader_state.entries import AgentEntry, TaskEntry
+from mesos_actor.actors.leader_state.failure_detector import SLICES, OutageDetector
+from mesos_actor.actors.leader_state.losses import at_stake, volumes_at_stake
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.leader_state.slow_hosts import SlowHosts
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.kills import kill_message
+from mesos_actor.actors.master_parts.membership import removals
+from mesos_actor.actors.master_parts.membership.history import History
+from mesos_actor.actors.master_parts.membership.slow_starts import apply_slow_starts
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.portions import PortionedWork, Portions
+from mesos_actor.actors.master_parts.reconciliation import (
+    announcer_of_loss,
+    explicit,
+    known_with_result,
+    patience_ms,
+    status_of,
+)
+from mesos_actor.actors.master_parts.sessions import Sessions
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, TaskId, node_of
+from mesos_actor.protocol.messages.agents import (
     Ping,
     Pong,
     ReconcileTasks,
     ShutdownAgent,
     ShutdownFramework,
 )
-from ....protocol.messages.clients import MarkAgentGone
-from ....protocol.messages.health import DISK_HANGS, LAUNCHER, OBSTACLES, has_lasted_too_long
-from ....protocol.messages.registry import (
+from mesos_actor.protocol.messages.clients import MarkAgentGone
+from mesos_actor.protocol.messages.health import DISK_HANGS, LAUNCHER, OBSTACLES, has_lasted_too_long
+from mesos_actor.protocol.messages.registry import (
     AgentRecord,
     Committed,
     Followers,
@@ -30,30 +53,13 @@ from ....protocol.messages.registry import (
     ProposalRefused,
     SetCordon,
 )
-from ....protocol.messages.scheduler import AgentLost, OperationResult, Update
-from ....protocol.messages.values import Condition
-from ....protocol.ownership import GONE_TEXT, LOCAL
-from ....protocol.releases import are_neighbours
-from ....protocol.senders import Sender
-from ....protocol.task_state import TERMINAL, Reason, TaskState
-from ....protocol.validation.hosts import removal_error
-from ...actor import Context, handles
-from ...composition import after_commit, after_refusal, on_event, timer
-from ...conditions import bounded, obstacles
-from ...leader_state.entries import AgentEntry, TaskEntry
-from ...leader_state.failure_detector import SLICES, OutageDetector
-from ...leader_state.losses import at_stake, volumes_at_stake
-from ...leader_state.registry_client import Operation, RegistryClient, request_of
-from ...leader_state.slow_hosts import SlowHosts
-from ...leader_state.term_tables import TermPart, TermTables
-from ..kills import kill_message
-from ..offers import Offers
-from ..portions import PortionedWork, Portions
-from ..reconciliation import announcer_of_loss, explicit, known_with_result, patience_ms, status_of
-from ..sessions import Sessions
-from . import removals
-from .history import History
-from .slow_starts import apply_slow_starts
+from mesos_actor.protocol.messages.scheduler import AgentLost, OperationResult, Update
+from mesos_actor.protocol.messages.values import Condition
+from mesos_actor.protocol.ownership import GONE_TEXT, LOCAL
+from mesos_actor.protocol.releases import are_neighbours
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from mesos_actor.protocol.validation.hosts import removal_error
 
 STAGING_DOUBT_US = 10_000_000
 """A task that has had no update this long after its launch is reconciled with its agent."""

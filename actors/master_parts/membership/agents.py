@@ -10,9 +10,28 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.ids import Address, ExecutorId, FrameworkId, Node, Role, TaskId, UpdateId, host_of, node_of
-from ....protocol.keys import agent_key_id
-from ....protocol.messages.agents import (
+from mesos_actor.actors.access.authorizer import Authorizer
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit, after_refusal, recovers
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import MAX_BREAKS, AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.registry_client import Operation, PendingRequest, RegistryClient
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.kills import kill_message
+from mesos_actor.actors.master_parts.membership import removals
+from mesos_actor.actors.master_parts.membership.agent_failures import MACHINE_DOWN, AgentFailures
+from mesos_actor.actors.master_parts.membership.history import History, shift_us, shifted
+from mesos_actor.actors.master_parts.membership.restores import Restores
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.portions import PortionedWork, Portions
+from mesos_actor.actors.master_parts.reconciliation import is_result_awaited, status_of
+from mesos_actor.actors.master_parts.reconciliation import known as known_status
+from mesos_actor.actors.master_parts.resource_operations import ResourceOperations
+from mesos_actor.actors.master_parts.sessions import Sessions
+from mesos_actor.actors.task_history import Change, missed, note
+from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, Node, Role, TaskId, UpdateId, host_of, node_of
+from mesos_actor.protocol.keys import agent_key_id
+from mesos_actor.protocol.messages.agents import (
     ExecutorReport,
     KillTask,
     Ping,
@@ -23,34 +42,15 @@ from ....protocol.messages.agents import (
     ShutdownAgent,
     ShutdownFramework,
 )
-from ....protocol.messages.registry import AdmitAgent, AgentRecord, Committed, ProposalRefused, UpdateAgent
-from ....protocol.messages.scheduler import OTHER_TERM, ExecutorLost, Update
-from ....protocol.messages.values import TaskReport
-from ....protocol.ownership import GONE_TEXT, LOCAL
-from ....protocol.resources.bundle import Resources, total
-from ....protocol.senders import Sender
-from ....protocol.task_state import TERMINAL, Reason, TaskState, may_follow
-from ....protocol.validation import rules as validation
-from ....protocol.validation.network import is_loopback
-from ...access.authorizer import Authorizer
-from ...actor import Context, handles
-from ...composition import after_commit, after_refusal, recovers
-from ...leader_state.cluster_state import ClusterState
-from ...leader_state.entries import MAX_BREAKS, AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
-from ...leader_state.registry_client import Operation, PendingRequest, RegistryClient
-from ...leader_state.term_tables import TermPart, TermTables
-from ...task_history import Change, missed, note
-from ..kills import kill_message
-from ..offers import Offers
-from ..portions import PortionedWork, Portions
-from ..reconciliation import is_result_awaited, status_of
-from ..reconciliation import known as known_status
-from ..resource_operations import ResourceOperations
-from ..sessions import Sessions
-from . import removals
-from .agent_failures import MACHINE_DOWN, AgentFailures
-from .history import History, shift_us, shifted
-from .restores import Restores
+from mesos_actor.protocol.messages.registry import AdmitAgent, AgentRecord, Committed, ProposalRefused, UpdateAgent
+from mesos_actor.protocol.messages.scheduler import OTHER_TERM, ExecutorLost, Update
+from mesos_actor.protocol.messages.values import TaskReport
+from mesos_actor.protocol.ownership import GONE_TEXT, LOCAL
+from mesos_actor.protocol.resources.bundle import Resources, total
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState, may_follow
+from mesos_actor.protocol.validation import rules as validation
+from mesos_actor.protocol.validation.network import is_loopback
 
 Held = dict[tuple[FrameworkId, Role], Resources]
 """Resources found to be in use, by framework and role."""

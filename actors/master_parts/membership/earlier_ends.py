@@ -9,19 +9,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ....protocol.ids import AgentId, FrameworkId, TaskId, is_sidecar
-from ....protocol.messages.bounds import MAX_FEW
-from ....protocol.messages.jobs import EndsBeforeRestore
-from ....protocol.messages.values import EndCause, Status, TaskReport
-from ....protocol.task_state import TERMINAL, Source, TaskState
-from ...actor import SECOND_US, Context
-from ...composition import on_event, timer
-from ...leader_state.entries import AgentEntry, FrameworkEntry
-from ...leader_state.term_tables import TermPart, TermTables
-from ...task_history import MAX_TEXT
-from ..offers import Offers
-from ..reconciliation import Reconciling
-from .history import History
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.membership.history import History
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.reconciliation import Reconciling
+from mesos_actor.actors.task_history import MAX_TEXT
+from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId, is_sidecar
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.jobs import EndsBeforeRestore
+from mesos_actor.protocol.messages.values import EndCause, Status, TaskReport
+from mesos_actor.protocol.task_state import TERMINAL, Source, TaskState
 
 MAX_ENDS = 500_000
 """The ends that a leader keeps. The fate of further tasks stays unknown, and the leader's log says so."""

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ....protocol.messages.hosts import Cordon, Drain, DrainSelf
-from ....protocol.messages.registry import SetCordon
-from ....protocol.senders import Sender
-from ...actor import SECOND_US, Context, handles
-from ...composition import timer
-from ...leader_state.entries import AgentEntry
-from ...leader_state.registry_client import RegistryClient
-from ...leader_state.term_tables import TermPart, TermTables
-from .agent_failures import LOST_EPHEMERAL_TIMER, MAX_MARKED_AT_ONCE, AgentFailures
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.leader_state.registry_client import RegistryClient
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.membership.agent_failures import (
+    LOST_EPHEMERAL_TIMER,
+    MAX_MARKED_AT_ONCE,
+    AgentFailures,
+)
+from mesos_actor.protocol.messages.hosts import Cordon, Drain, DrainSelf
+from mesos_actor.protocol.messages.registry import SetCordon
+from mesos_actor.protocol.senders import Sender
 
 DEADLINE_SLACK_US = SECOND_US
 """A repeated request names the same deadline, apart from its time in transit."""

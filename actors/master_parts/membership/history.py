@@ -8,17 +8,17 @@ from __future__ import annotations
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
 
-from ....protocol.ids import AgentId, FrameworkId
-from ....protocol.messages.agents import RecalledTasks, RecallTasks, RegisterAgent
-from ....protocol.messages.values import TaskReport
-from ....protocol.senders import Sender
-from ....protocol.task_state import TERMINAL
-from ...actor import Context, handles
-from ...composition import timer
-from ...leader_state.cluster_state import ClusterState
-from ...leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ...leader_state.term_tables import TermPart, TermTables
-from ...task_history import Change
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.task_history import Change
+from mesos_actor.protocol.ids import AgentId, FrameworkId
+from mesos_actor.protocol.messages.agents import RecalledTasks, RecallTasks, RegisterAgent
+from mesos_actor.protocol.messages.values import TaskReport
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TERMINAL
 
 SAME_CLOCK_US = 1_000_000
 """Smaller clock offsets are ignored: they are mostly message latency."""

@@ -7,11 +7,21 @@ from __future__ import annotations
 
 from itertools import islice
 
-from ....protocol.ids import Address, FrameworkId
-from ....protocol.messages.agents import ShutdownAgent, ShutdownExecutor, Vacate, Vacated
-from ....protocol.messages.bounds import MAX_REASON_CHARS
-from ....protocol.messages.health import CRASHES, FEWER_RESOURCES, AcceptResources
-from ....protocol.messages.hosts import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit, recovers, timer
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_state.losses import at_stake
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.kills import Kills
+from mesos_actor.actors.master_parts.membership.agent_failures import MACHINE_DOWN, AgentFailures
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.quarantine import Quarantine
+from mesos_actor.protocol.ids import Address, FrameworkId
+from mesos_actor.protocol.messages.agents import ShutdownAgent, ShutdownExecutor, Vacate, Vacated
+from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
+from mesos_actor.protocol.messages.health import CRASHES, FEWER_RESOURCES, AcceptResources
+from mesos_actor.protocol.messages.hosts import (
     HANDLES_DRAINS,
     AnswerInverseOffer,
     ChangeMaintenance,
@@ -22,28 +32,18 @@ from ....protocol.messages.hosts import (
     InverseOffers,
     UncordonAgent,
 )
-from ....protocol.messages.registry import (
+from mesos_actor.protocol.messages.registry import (
     AgentRecord,
     Committed,
     MaintenanceRecord,
     SetCordon,
     SetMaintenance,
 )
-from ....protocol.messages.scheduler import OperationResult
-from ....protocol.messages.values import Unavailability
-from ....protocol.ownership import DRAIN
-from ....protocol.senders import Sender
-from ....protocol.task_state import TERMINAL
-from ...actor import Context, handles
-from ...composition import after_commit, recovers, timer
-from ...leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ...leader_state.losses import at_stake
-from ...leader_state.registry_client import Operation, RegistryClient, request_of
-from ...leader_state.term_tables import TermPart, TermTables
-from ..kills import Kills
-from ..offers import Offers
-from ..quarantine import Quarantine
-from .agent_failures import MACHINE_DOWN, AgentFailures
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.messages.values import Unavailability
+from mesos_actor.protocol.ownership import DRAIN
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TERMINAL
 
 PASS_US = 500_000
 MAX_KILLS_PER_PASS = 1_000

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from ....protocol.messages.registry import (
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.messages.registry import (
     AgentRecord,
     Committed,
     ForgetAgents,
@@ -10,10 +14,6 @@ from ....protocol.messages.registry import (
     KeyRecord,
     ProposalRefused,
 )
-from ...actor import SECOND_US, Context
-from ...composition import after_commit, after_refusal, recovers, timer
-from ...leader_state.registry_client import Operation, RegistryClient
-from ...leader_state.term_tables import TermPart, TermTables
 
 TIMER = "removals"
 KEY_US = SECOND_US

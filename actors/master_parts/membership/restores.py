@@ -14,19 +14,19 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from ....protocol.ids import FrameworkId, id_error, id_number
-from ....protocol.messages.agents import RegisterAgent
-from ....protocol.messages.registry import ClusterRecord, FrameworkRecord, MemberRecord
-from ....protocol.messages.scheduler import Update
-from ....protocol.task_state import TERMINAL, Reason, TaskState
-from ....protocol.validation.rules import framework_error
-from ...actor import Context
-from ...composition import recovers
-from ...leader_state.entries import TaskEntry
-from ...leader_state.term_tables import TermPart, TermTables
-from ...problems.problem import named
-from ..reconciliation import known, status_of
-from .earlier_ends import EarlierEnds
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.composition import recovers
+from mesos_actor.actors.leader_state.entries import TaskEntry
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.membership.earlier_ends import EarlierEnds
+from mesos_actor.actors.master_parts.reconciliation import known, status_of
+from mesos_actor.actors.problems.problem import named
+from mesos_actor.protocol.ids import FrameworkId, id_error, id_number
+from mesos_actor.protocol.messages.agents import RegisterAgent
+from mesos_actor.protocol.messages.registry import ClusterRecord, FrameworkRecord, MemberRecord
+from mesos_actor.protocol.messages.scheduler import Update
+from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from mesos_actor.protocol.validation.rules import framework_error
 
 MAX_ORPHANS = 100_000
 

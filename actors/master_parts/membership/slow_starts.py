@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from ....protocol.messages.agents import MAX_SLOW_STARTS, SlowStart
-from ....protocol.messages.containers import FetchState
-from ....protocol.messages.scheduler import TasksFetching
-from ....protocol.task_state import TaskState
-from ...actor import Context
-from ...leader_state.cluster_state import ClusterState
-from ...leader_state.entries import AgentEntry, TaskEntry
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.leader_state.entries import AgentEntry, TaskEntry
+from mesos_actor.protocol.messages.agents import MAX_SLOW_STARTS, SlowStart
+from mesos_actor.protocol.messages.containers import FetchState
+from mesos_actor.protocol.messages.scheduler import TasksFetching
+from mesos_actor.protocol.task_state import TaskState
 
 
 def apply_slow_starts(ctx: Context, cluster: ClusterState, agent: AgentEntry, starts: tuple[SlowStart, ...]) -> None:

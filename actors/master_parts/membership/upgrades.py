@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from ....protocol import releases
-from ....protocol.ids import Address
-from ....protocol.messages.clients import FinishUpgrade
-from ....protocol.messages.registry import Committed, RaiseRelease
-from ....protocol.messages.scheduler import OperationResult
-from ....protocol.senders import Sender
-from ...actor import Context, handles
-from ...composition import after_commit
-from ...leader_state.registry_client import Operation, RegistryClient, request_of
-from ...leader_state.term_tables import TermPart, TermTables
-from .agent_failures import AgentFailures
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit
+from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.clients import FinishUpgrade
+from mesos_actor.protocol.messages.registry import Committed, RaiseRelease
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.senders import Sender
 
 
 class Upgrades(TermPart):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from ....protocol.ids import AgentId, FrameworkId, Role
-from ....protocol.resources.bundle import Resources
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
+from mesos_actor.protocol.resources.bundle import Resources
 
 
 class Allocation(msgspec.Struct, frozen=True, gc=False):

@@ -12,16 +12,16 @@ from collections import defaultdict
 
 import msgspec
 
-from ..gathering import Gatherer
-from ..host import Bundle, Host, trimmed, within_spare, without_ports
-from ..planning import Planner
-from ..plans import PlannedStart
-from ..queue.nodes import QueueEntry
-from ..queue.quota_book import UNLIMITED
-from ..room import ALL_SLOTS, Room
-from ..snapshot import Snapshot
-from ..state import SchedulingState
-from ..vectors import Vector
+from mesos_actor.actors.scheduling.gathering import Gatherer
+from mesos_actor.actors.scheduling.host import Bundle, Host, trimmed, within_spare, without_ports
+from mesos_actor.actors.scheduling.planning import Planner
+from mesos_actor.actors.scheduling.plans import PlannedStart
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import UNLIMITED
+from mesos_actor.actors.scheduling.room import ALL_SLOTS, Room
+from mesos_actor.actors.scheduling.snapshot import Snapshot
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.actors.scheduling.vectors import Vector
 
 MAX_WORK_PER_USER = 20_000
 MAX_WORK = 50_000

@@ -20,8 +20,8 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from ....protocol.backoff import Backoff
-from ....protocol.ids import FrameworkId, Principal
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.ids import FrameworkId, Principal
 
 FIRST_PAUSE_US = 5_000_000
 MAX_PAUSE_US = 300_000_000

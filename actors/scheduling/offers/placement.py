@@ -13,19 +13,19 @@ from operator import add, attrgetter, sub
 
 import msgspec
 
-from ....protocol.resources.bundle import Resources
-from ..fit import fit, orders_to_try
-from ..host import Bundle, Host, trimmed
-from ..matching import LOOKUPS_PER_WORK
-from ..queue.demand import UNLIMITED_BATCH_US, PendingDemand
-from ..queue.nodes import QueueEntry
-from ..queue.quota_book import QuotaAccount
-from ..queue.trial_quotas import TrialQuotas
-from ..request import Peers, Request
-from ..room import Room
-from ..state import SchedulingState, Withheld
-from ..vectors import Vector, contains
-from .backfill import Backfill, rest_us
+from mesos_actor.actors.scheduling.fit import fit, orders_to_try
+from mesos_actor.actors.scheduling.host import Bundle, Host, trimmed
+from mesos_actor.actors.scheduling.matching import LOOKUPS_PER_WORK
+from mesos_actor.actors.scheduling.offers.backfill import Backfill, rest_us
+from mesos_actor.actors.scheduling.queue.demand import UNLIMITED_BATCH_US, PendingDemand
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import QuotaAccount
+from mesos_actor.actors.scheduling.queue.trial_quotas import TrialQuotas
+from mesos_actor.actors.scheduling.request import Peers, Request
+from mesos_actor.actors.scheduling.room import Room
+from mesos_actor.actors.scheduling.state import SchedulingState, Withheld
+from mesos_actor.actors.scheduling.vectors import Vector, contains
+from mesos_actor.protocol.resources.bundle import Resources
 
 LASTING_PATIENCE_US = 500_000
 """How long new demand waits for a lasting host that is on offer to another job, before it takes an ephemeral one."""

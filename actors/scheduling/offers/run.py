@@ -24,17 +24,17 @@ from functools import partial
 from itertools import takewhile
 from typing import NamedTuple
 
-from ....protocol.resources.details import REVOCABLE
-from ..elastic import is_owed, poorer_rivals, share_with_next
-from ..host import Host
-from ..queue.demand import PendingDemand
-from ..queue.nodes import InnerNode, JobQueue, Node, QueueEntry, UserNode
-from ..quota_rules import OwedRoles, counts_towards_guarantee
-from ..state import SchedulingState, Withheld
-from .allocation import Allocation
-from .backfill import Backfill
-from .placement import HostAllocation, Placer
-from .workers import awaits_workers, divide
+from mesos_actor.actors.scheduling.elastic import is_owed, poorer_rivals, share_with_next
+from mesos_actor.actors.scheduling.host import Host
+from mesos_actor.actors.scheduling.offers.allocation import Allocation
+from mesos_actor.actors.scheduling.offers.backfill import Backfill
+from mesos_actor.actors.scheduling.offers.placement import HostAllocation, Placer
+from mesos_actor.actors.scheduling.offers.workers import awaits_workers, divide
+from mesos_actor.actors.scheduling.queue.demand import PendingDemand
+from mesos_actor.actors.scheduling.queue.nodes import InnerNode, JobQueue, Node, QueueEntry, UserNode
+from mesos_actor.actors.scheduling.quota_rules import OwedRoles, counts_towards_guarantee
+from mesos_actor.actors.scheduling.state import SchedulingState, Withheld
+from mesos_actor.protocol.resources.details import REVOCABLE
 
 WORK_PER_EVENT = 200
 WORK_PER_BATCH = 20_000

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ....protocol.resources import ranges
-from ....protocol.resources.bundle import Resources
-from ..host import only_ports, trimmed
-from ..queue.demand import PendingDemand
-from ..queue.nodes import QueueEntry
-from ..state import SchedulingState
-from .placement import HostAllocation
+from mesos_actor.actors.scheduling.host import only_ports, trimmed
+from mesos_actor.actors.scheduling.offers.placement import HostAllocation
+from mesos_actor.actors.scheduling.queue.demand import PendingDemand
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resources
 
 
 def workers_of(state: SchedulingState, driver: QueueEntry) -> Iterator[QueueEntry]:

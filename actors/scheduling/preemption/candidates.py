@@ -8,15 +8,15 @@ from typing import NamedTuple
 
 import msgspec
 
-from ..facts import Occupant
-from ..host import Host
-from ..plans import PlannedStart
-from ..queue.nodes import QueueEntry
-from ..request import Request, Window
-from ..room import Load, Room
-from ..snapshot import Snapshot
-from ..state import SchedulingState
-from ..vectors import Vector
+from mesos_actor.actors.scheduling.facts import Occupant
+from mesos_actor.actors.scheduling.host import Host
+from mesos_actor.actors.scheduling.plans import PlannedStart
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.request import Request, Window
+from mesos_actor.actors.scheduling.room import Load, Room
+from mesos_actor.actors.scheduling.snapshot import Snapshot
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.actors.scheduling.vectors import Vector
 
 
 class VictimCandidate(NamedTuple):

@@ -7,15 +7,15 @@ from collections.abc import Collection, Hashable, Iterable, Sequence
 from functools import cached_property
 from operator import add, neg, sub
 
-from ..elastic import is_rescue_due, next_size, owners_of
-from ..queue.nodes import Node, QueueEntry
-from ..queue.quota_book import QuotaAccount
-from ..request import Need, Request
-from ..room import Load
-from ..snapshot import Snapshot
-from ..vectors import Vector, contains
-from .candidates import Candidate, VictimCandidate
-from .victims import Offered, VictimPlanner
+from mesos_actor.actors.scheduling.elastic import is_rescue_due, next_size, owners_of
+from mesos_actor.actors.scheduling.preemption.candidates import Candidate, VictimCandidate
+from mesos_actor.actors.scheduling.preemption.victims import Offered, VictimPlanner
+from mesos_actor.actors.scheduling.queue.nodes import Node, QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import QuotaAccount
+from mesos_actor.actors.scheduling.request import Need, Request
+from mesos_actor.actors.scheduling.room import Load
+from mesos_actor.actors.scheduling.snapshot import Snapshot
+from mesos_actor.actors.scheduling.vectors import Vector, contains
 
 
 class ElasticTasks:

@@ -13,23 +13,23 @@ from typing import NamedTuple
 
 import msgspec
 
-from ..elastic import count_elastic_work, has_guarantee, is_owed
-from ..facts import Cost, Occupant
-from ..fit import fit, orders_to_try
-from ..host import Host
-from ..matching import LOOKUPS_PER_WORK
-from ..offers.workers import awaits_workers
-from ..planning import Planner
-from ..plans import PlannedStart
-from ..queue.nodes import QueueEntry, Waiting
-from ..request import Need
-from ..room import Load
-from ..snapshot import Snapshot
-from ..state import SchedulingState
-from ..vectors import Vector, contains
-from .candidates import Candidate, make_candidate
-from .elastic_victims import ElasticPlanner, ElasticTasks
-from .victims import VictimPlanner, shares_quota
+from mesos_actor.actors.scheduling.elastic import count_elastic_work, has_guarantee, is_owed
+from mesos_actor.actors.scheduling.facts import Cost, Occupant
+from mesos_actor.actors.scheduling.fit import fit, orders_to_try
+from mesos_actor.actors.scheduling.host import Host
+from mesos_actor.actors.scheduling.matching import LOOKUPS_PER_WORK
+from mesos_actor.actors.scheduling.offers.workers import awaits_workers
+from mesos_actor.actors.scheduling.planning import Planner
+from mesos_actor.actors.scheduling.plans import PlannedStart
+from mesos_actor.actors.scheduling.preemption.candidates import Candidate, make_candidate
+from mesos_actor.actors.scheduling.preemption.elastic_victims import ElasticPlanner, ElasticTasks
+from mesos_actor.actors.scheduling.preemption.victims import VictimPlanner, shares_quota
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry, Waiting
+from mesos_actor.actors.scheduling.request import Need
+from mesos_actor.actors.scheduling.room import Load
+from mesos_actor.actors.scheduling.snapshot import Snapshot
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.actors.scheduling.vectors import Vector, contains
 
 WORK_PER_PASS = 5_000
 """Demands, hosts and tasks that the plans of one pass examine."""

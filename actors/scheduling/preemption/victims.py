@@ -31,17 +31,17 @@ from typing import NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
-from ....protocol.resources.bundle import total as sum_of
-from ..elastic import count_reclaimable
-from ..facts import Cost
-from ..fit import fit
-from ..queue.nodes import QueueEntry
-from ..queue.quota_book import Meter, QuotaAccount
-from ..request import Need, Peers, Request
-from ..room import Load
-from ..snapshot import Snapshot
-from ..vectors import Vector, contains
-from .candidates import Candidate, VictimCandidate, in_order_of_choice
+from mesos_actor.actors.scheduling.elastic import count_reclaimable
+from mesos_actor.actors.scheduling.facts import Cost
+from mesos_actor.actors.scheduling.fit import fit
+from mesos_actor.actors.scheduling.preemption.candidates import Candidate, VictimCandidate, in_order_of_choice
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import Meter, QuotaAccount
+from mesos_actor.actors.scheduling.request import Need, Peers, Request
+from mesos_actor.actors.scheduling.room import Load
+from mesos_actor.actors.scheduling.snapshot import Snapshot
+from mesos_actor.actors.scheduling.vectors import Vector, contains
+from mesos_actor.protocol.resources.bundle import total as sum_of
 
 STREAK_PER_VICTIM = 4
 """After each so many victims in a row, a plan tries one more at once. One at a time, thousands of small tasks would

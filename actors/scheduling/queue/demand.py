@@ -9,13 +9,13 @@ from operator import add, sub
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.ids import AgentId, FrameworkId
-from ....protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_SHAPES_PER_ROLE
-from ....protocol.messages.values import Demand
-from ....protocol.validation.time_limits import FREE_GRACE_MS
-from ..matching import MatchingHosts
-from ..request import Need, Request
-from ..vectors import Kinds, Vector, contains, count_fitting
+from mesos_actor.actors.scheduling.matching import MatchingHosts
+from mesos_actor.actors.scheduling.request import Need, Request
+from mesos_actor.actors.scheduling.vectors import Kinds, Vector, contains, count_fitting
+from mesos_actor.protocol.ids import AgentId, FrameworkId
+from mesos_actor.protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_SHAPES_PER_ROLE
+from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.validation.time_limits import FREE_GRACE_MS
 
 UNLIMITED_BATCH_US = 24 * 3600 * 1_000_000
 """How long a batch's task without a time limit is taken to run."""

@@ -10,9 +10,9 @@ import heapq
 from collections import deque
 from collections.abc import Iterable, Iterator
 
-from ....protocol.ids import AgentId, FrameworkId
-from ....protocol.resources.bundle import Resources
-from .nodes import Filter, QueueEntry
+from mesos_actor.actors.scheduling.queue.nodes import Filter, QueueEntry
+from mesos_actor.protocol.ids import AgentId, FrameworkId
+from mesos_actor.protocol.resources.bundle import Resources
 
 MAX_FILTERS_PER_FRAMEWORK = 200_000
 """Twice the master's limit on agents. Beyond it the framework's oldest filter is dropped, so that offer returns."""

@@ -7,11 +7,11 @@ from typing import TypeAlias
 
 import msgspec
 
-from ....protocol.ids import AgentId, FrameworkId, Role, id_number
-from ....protocol.resources.bundle import Resources
-from ..vectors import Vector
-from .demand import PendingDemand, Preferences
-from .quota_book import QuotaAccount
+from mesos_actor.actors.scheduling.queue.demand import PendingDemand, Preferences
+from mesos_actor.actors.scheduling.queue.quota_book import QuotaAccount
+from mesos_actor.actors.scheduling.vectors import Vector
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, id_number
+from mesos_actor.protocol.resources.bundle import Resources
 
 DEFAULT_WEIGHT_MILLI = 1_000
 

@@ -15,11 +15,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import TypeAlias
 
-from ....protocol.ids import Role
-from ....protocol.messages.quotas import Quota
-from ....protocol.resources.details import REVOCABLE
-from ....protocol.validation.quotas import lineage
-from ..vectors import Kinds, Vector
+from mesos_actor.actors.scheduling.vectors import Kinds, Vector
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.resources.details import REVOCABLE
+from mesos_actor.protocol.validation.quotas import lineage
 
 UNLIMITED = 1 << 62
 """More than any cluster has."""

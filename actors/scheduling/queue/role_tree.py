@@ -26,11 +26,21 @@ from collections.abc import Iterable, Iterator
 from math import lcm
 from operator import add, mul, neg
 
-from ....protocol.ids import FrameworkId, Role
-from ..vectors import Kinds, Vector
-from .demand import Preferences
-from .nodes import DEFAULT_WEIGHT_MILLI, InnerNode, JobQueue, Node, QueueEntry, RoleNode, SortKey, UserNode, name_by_age
-from .usage import PastUse, UsageKey
+from mesos_actor.actors.scheduling.queue.demand import Preferences
+from mesos_actor.actors.scheduling.queue.nodes import (
+    DEFAULT_WEIGHT_MILLI,
+    InnerNode,
+    JobQueue,
+    Node,
+    QueueEntry,
+    RoleNode,
+    SortKey,
+    UserNode,
+    name_by_age,
+)
+from mesos_actor.actors.scheduling.queue.usage import PastUse, UsageKey
+from mesos_actor.actors.scheduling.vectors import Kinds, Vector
+from mesos_actor.protocol.ids import FrameworkId, Role
 
 WEIGHT_SHIFT = 64
 MILLIONTHS = 1_000_000

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ..vectors import Vector
-from .nodes import QueueEntry
-from .quota_book import UNLIMITED, QuotaAccount, UserAccount
+from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.scheduling.queue.quota_book import UNLIMITED, QuotaAccount, UserAccount
+from mesos_actor.actors.scheduling.vectors import Vector
 
 
 class TrialQuotas:

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import typer
 
-from ..commands import COMMANDS, DAILY, SECTIONS
-from .about import LISTS_ALL
+from mesos_actor.apps.cli.commands import COMMANDS, DAILY, SECTIONS
+from mesos_actor.apps.cli.guidance.about import LISTS_ALL
 
 if TYPE_CHECKING:
     from typer._click import HelpFormatter

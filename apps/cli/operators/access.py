@@ -10,23 +10,23 @@ from typing import Annotated
 import msgspec
 from typer import Argument, BadParameter, Option
 
-from ....features.job_client.shell.access_warnings import (
+from mesos_actor.apps.cli.events import Since, Until, local_time, period_us
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
+from mesos_actor.apps.cli.output import Column, fail, note, print_rows, printable
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.job_client.shell.access_warnings import (
     OFF,
     find_losses,
     require_consent,
     warn_of_agents,
 )
-from ....features.jobs.shell.names import resolve
-from ....features.jobs.shell.roles import ask_role
-from ....protocol.access import AGENT_USER, DEFAULT_ROLE, OWN_USER, RIGHTS, Access
-from ....protocol.messages.access import AccessRule, AccessTable, ChangeAccess
-from ....protocol.messages.values import FrameworkInfo
-from ....protocol.validation.access import changed_table
-from ....runtime.connection import Connection, new_id
-from ...terminal.listing import listing
-from ..events import Since, Until, local_time, period_us
-from ..options import CLUSTER, AsJson, Subcommands
-from ..output import Column, fail, note, print_rows, printable
+from mesos_actor.features.jobs.shell.names import resolve
+from mesos_actor.features.jobs.shell.roles import ask_role
+from mesos_actor.protocol.access import AGENT_USER, DEFAULT_ROLE, OWN_USER, RIGHTS, Access
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.validation.access import changed_table
+from mesos_actor.runtime.connection import Connection, new_id
 
 Name = Annotated[str, Argument(metavar="NAME", help="A user, or @GROUP.")]
 DryRun = Annotated[bool, Option("--dry-run", help="Show the resulting table and change nothing.")]

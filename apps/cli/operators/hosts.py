@@ -8,13 +8,17 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, Option
 
-from ....features.jobs.shell.names import agents_named
-from ....protocol.durations import duration_ms
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId
-from ....protocol.messages.clients import MarkAgentGone
-from ....protocol.messages.health import CRASHES, FEWER_RESOURCES
-from ....protocol.messages.hosts import (
+from mesos_actor.apps.cli.events import holder_text, local_time, poll
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
+from mesos_actor.apps.cli.output import Column, fail, note, print_rows, printable
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.jobs.shell.names import agents_named
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.clients import MarkAgentGone
+from mesos_actor.protocol.messages.health import CRASHES, FEWER_RESOURCES
+from mesos_actor.protocol.messages.hosts import (
     ALL_VOLUMES,
     RESULTS,
     ChangeMaintenance,
@@ -25,18 +29,14 @@ from ....protocol.messages.hosts import (
     MaintenanceWindow,
     UncordonAgent,
 )
-from ....protocol.messages.values import Unavailability
-from ....protocol.validation.hosts import check_maintenance, is_ip, removal_error
-from ....runtime.connection import Connection, new_id
-from ....runtime.moments import unix_time_s
-from ...terminal.listing import listing
-from ..events import holder_text, local_time, poll
-from ..options import CLUSTER, AsJson, Subcommands
-from ..output import Column, fail, note, print_rows, printable
+from mesos_actor.protocol.messages.values import Unavailability
+from mesos_actor.protocol.validation.hosts import check_maintenance, is_ip, removal_error
+from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.moments import unix_time_s
 
 if TYPE_CHECKING:
-    from ....protocol.rows.explanations import Explanation
-    from ....protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows.explanations import Explanation
+    from mesos_actor.protocol.rows.hosts import HostRow
 
 
 Host = Annotated[str, Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]

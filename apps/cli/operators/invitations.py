@@ -15,26 +15,26 @@ from typing import Annotated, Any
 import msgspec
 from typer import Argument, Option
 
-from ....features.job_client.shell.teams import add_member, warn_of_guest
-from ....protocol.errors import InvalidInput, Unanswered
-from ....protocol.keys import MAX_USES, UNKNOWN_INVITATION
-from ....protocol.messages.access import Invite, Join, PublishedKeys
-from ....protocol.validation.network import is_loopback
-from ....runtime import credentials
-from ....runtime.client import Client, new_id
-from ....runtime.config_values import host_and_port, master_addresses, name_of
-from ....runtime.work_directory import check_use
-from ....transport.invitations import Joining, Token
-from ...daemon.addresses import outward_address
-from ...daemon.config import AGENT_KEYS, load_config
-from ...daemon.start_config import StartConfig
-from ...terminal.signatures import keyword, parameters_of, set_parameters
-from .. import contexts
-from ..exit_status import Exit
-from ..options import CLUSTER, SecureConnection, Subcommands, Timeout, number_option, seconds_option
-from ..output import fail, note
-from . import serve
-from .keys import warn_of_credentials
+from mesos_actor.apps.cli import contexts
+from mesos_actor.apps.cli.exit_status import Exit
+from mesos_actor.apps.cli.operators import serve
+from mesos_actor.apps.cli.operators.keys import warn_of_credentials
+from mesos_actor.apps.cli.options import CLUSTER, SecureConnection, Subcommands, Timeout, number_option, seconds_option
+from mesos_actor.apps.cli.output import fail, note
+from mesos_actor.apps.daemon.addresses import outward_address
+from mesos_actor.apps.daemon.config import AGENT_KEYS, load_config
+from mesos_actor.apps.daemon.start_config import StartConfig
+from mesos_actor.apps.terminal.signatures import keyword, parameters_of, set_parameters
+from mesos_actor.features.job_client.shell.teams import add_member, warn_of_guest
+from mesos_actor.protocol.errors import InvalidInput, Unanswered
+from mesos_actor.protocol.keys import MAX_USES, UNKNOWN_INVITATION
+from mesos_actor.protocol.messages.access import Invite, Join, PublishedKeys
+from mesos_actor.protocol.validation.network import is_loopback
+from mesos_actor.runtime import credentials
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.config_values import host_and_port, master_addresses, name_of
+from mesos_actor.runtime.work_directory import check_use
+from mesos_actor.transport.invitations import Joining, Token
 
 Uses = Annotated[int, number_option("How many hosts may join with the invitation.", 1, MAX_USES)]
 Expires = Annotated[float, seconds_option("How long the invitation is valid.", 1)]
@@ -222,9 +222,9 @@ def _join_as_agent(token: Token, masters: str, given: dict[str, Any], timeout_s:
 
 
 def _join_as_ephemeral(token: Token, masters: str, given: dict[str, Any], timeout_s: float, no_start: bool) -> None:
-    from ...daemon.agent_assembly import isolation_of
-    from ...daemon.ephemeral import find_end_us, own_work_dir, run_agent
-    from ...daemon.start_config import Lifetime
+    from mesos_actor.apps.daemon.agent_assembly import isolation_of
+    from mesos_actor.apps.daemon.ephemeral import find_end_us, own_work_dir, run_agent
+    from mesos_actor.apps.daemon.start_config import Lifetime
 
     if no_start or "key_dir" in given:
         fail("an ephemeral agent starts at once, and its key ends with it; leave out --no-start and --key-dir")
@@ -245,8 +245,8 @@ def _join_as_ephemeral(token: Token, masters: str, given: dict[str, Any], timeou
 
 def _check_host(config: StartConfig, *, is_service: bool = False, is_started_later: bool = False) -> None:
     """Exit if an agent with these settings could not work here, while the invitation is still unspent."""
-    from ...daemon.check import check
-    from ...daemon.start_config import ProcessRole
+    from mesos_actor.apps.daemon.check import check
+    from mesos_actor.apps.daemon.start_config import ProcessRole
 
     without = ["keys", "masters", "settings"]  # the invitation brings the first two
     if is_started_later:  # `start` may be given other options

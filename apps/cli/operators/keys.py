@@ -12,25 +12,25 @@ import zmq
 from msgspec.structs import replace
 from typer import Argument, Option
 
-from ....features.gateway.shell.credentials import new_secret, store_sasl_secret
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Node, Principal, address, node_of
-from ....protocol.keys import secret_digest
-from ....protocol.messages.access import RevokeKeys, SetHttpSecret
-from ....runtime.connection import new_id
-from ....runtime.credentials import credentials, given_key_dir
-from ....runtime.fan_out import fan_out
-from ....transport import key_files
-from ....transport.descriptors import max_links
-from ....transport.key_ring import Handshake, KeyRing
-from ....transport.routing.routes import Routes, relay_pass
-from ....transport.security import AGENT_SUFFIX, Keys, user_key_dir
-from ....transport.settings import TransportSettings
-from ....transport.zmq_sockets import Dialled
-from ...terminal.listing import listing
-from ..events import local_time
-from ..options import CLUSTER, AsJson, KeyDir, SecureConnection, Subcommands
-from ..output import Column, fail, note, print_rows
+from mesos_actor.apps.cli.events import local_time
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, KeyDir, SecureConnection, Subcommands
+from mesos_actor.apps.cli.output import Column, fail, note, print_rows
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.gateway.shell.credentials import new_secret, store_sasl_secret
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Node, Principal, address, node_of
+from mesos_actor.protocol.keys import secret_digest
+from mesos_actor.protocol.messages.access import RevokeKeys, SetHttpSecret
+from mesos_actor.runtime.connection import new_id
+from mesos_actor.runtime.credentials import credentials, given_key_dir
+from mesos_actor.runtime.fan_out import fan_out
+from mesos_actor.transport import key_files
+from mesos_actor.transport.descriptors import max_links
+from mesos_actor.transport.key_ring import Handshake, KeyRing
+from mesos_actor.transport.routing.routes import Routes, relay_pass
+from mesos_actor.transport.security import AGENT_SUFFIX, Keys, user_key_dir
+from mesos_actor.transport.settings import TransportSettings
+from mesos_actor.transport.zmq_sockets import Dialled
 
 PROBES_AT_ONCE = 100
 MAX_LISTED = 20

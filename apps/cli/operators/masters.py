@@ -9,18 +9,18 @@ from typing import Annotated, Any
 import typer
 from typer import Argument, BadParameter
 
-from ....protocol import releases
-from ....protocol.messages.clients import FinishUpgrade
-from ....runtime import registry_client
-from ....runtime.client import new_id
-from ....runtime.config_values import host_and_port, join_host_port, name_of
-from ....runtime.connection import Connection
-from ....runtime.progress import activity
-from ....runtime.registry_client import MasterStatus, describe, leader_of, silent_leader_text
-from ...terminal.listing import listing
-from ..exit_status import Exit
-from ..options import CLUSTER, SLOW_CLUSTER, SLOWEST_CLUSTER, AsJson, Subcommands, is_typed
-from ..output import Column, Row, fail, note, print_rows, size
+from mesos_actor.apps.cli.exit_status import Exit
+from mesos_actor.apps.cli.options import CLUSTER, SLOW_CLUSTER, SLOWEST_CLUSTER, AsJson, Subcommands, is_typed
+from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows, size
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.messages.clients import FinishUpgrade
+from mesos_actor.runtime import registry_client
+from mesos_actor.runtime.client import new_id
+from mesos_actor.runtime.config_values import host_and_port, join_host_port, name_of
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import activity
+from mesos_actor.runtime.registry_client import MasterStatus, describe, leader_of, silent_leader_text
 
 SILENT_MS = 2_000
 """A leader contacts followers many times a second. After this much silence a follower is cut off or has no leader."""

@@ -11,18 +11,18 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, Option
 
-from ....protocol.durations import exact_text
-from ....protocol.messages.hosts import RemovePool
-from ....runtime.connection import Connection, new_id
-from ...terminal.cells import Quantity, duration
-from ...terminal.listing import listing
-from ..options import CLUSTER, AsJson, Subcommands
-from ..output import Column, fail, note, print_applied, print_object, print_rows, printable
-from ..views.columns import resource_columns
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
+from mesos_actor.apps.cli.output import Column, fail, note, print_applied, print_object, print_rows, printable
+from mesos_actor.apps.cli.views.columns import resource_columns
+from mesos_actor.apps.terminal.cells import Quantity, duration
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.protocol.durations import exact_text
+from mesos_actor.protocol.messages.hosts import RemovePool
+from mesos_actor.runtime.connection import Connection, new_id
 
 if TYPE_CHECKING:
-    from ....protocol.rows.hosts import PoolHostRow, PoolRow
-    from ....protocol.rows.queue import DemandRow
+    from mesos_actor.protocol.rows.hosts import PoolHostRow, PoolRow
+    from mesos_actor.protocol.rows.queue import DemandRow
 
 Name = Annotated[str, Argument(metavar="NAME", help="The pool's name.")]
 
@@ -80,8 +80,8 @@ def apply(
 
     Example: mesos-actor pool apply spot.toml
     """
-    from ....features.job_client.shell.applying import apply_pool
-    from ....features.job_client.shell.job_file import JobFile
+    from mesos_actor.features.job_client.shell.applying import apply_pool
+    from mesos_actor.features.job_client.shell.job_file import JobFile
 
     print_applied(apply_pool(cluster, JobFile(file)))
 

@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Annotated
 from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
 
-from ....features.job_client.shell.policy_text import format_amounts, parse_amounts, parse_weight
-from ....protocol.ids import Role, role_error
-from ....protocol.messages.clients import SetRoleWeight
-from ....protocol.messages.quotas import Quota, UpdateQuotas
-from ....protocol.validation.quotas import amounts_text
-from ....runtime.connection import Connection, new_id
-from ...terminal.listing import listing
-from ..options import CLUSTER, AsJson, Subcommands
-from ..output import Column, fail, print_rows
-from ..views.columns import resource_columns
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
+from mesos_actor.apps.cli.output import Column, fail, print_rows
+from mesos_actor.apps.cli.views.columns import resource_columns
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.job_client.shell.policy_text import format_amounts, parse_amounts, parse_weight
+from mesos_actor.protocol.ids import Role, role_error
+from mesos_actor.protocol.messages.clients import SetRoleWeight
+from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
+from mesos_actor.protocol.validation.quotas import amounts_text
+from mesos_actor.runtime.connection import Connection, new_id
 
 if TYPE_CHECKING:
-    from ....protocol.rows.cluster import QuotaRow
+    from mesos_actor.protocol.rows.cluster import QuotaRow
 
 
 RoleName = Annotated[str, Argument(metavar="ROLE", help="The role, such as eng or eng/web.")]

@@ -15,20 +15,20 @@ from typing import Annotated, BinaryIO
 import msgspec
 from typer import Argument, BadParameter, Option
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.registry import RECORD_KINDS, ClusterRecord, FrameworkRecord, SecretRecord
-from ....protocol.resources.text import amount_text
-from ....raft.accounts import Accounts
-from ....raft.backup import Backup, decode_backup, digest, encode_backup
-from ....runtime.config_values import refused
-from ....runtime.connection import Connection
-from ....runtime.progress import activity
-from ....runtime.registry_client import RegistryText, read_registry
-from ....runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, STORE_FILE
-from ....transport.security import SERVICE_USER, key_file, load_keys, user_key_dir
-from ...backups.file import BackupWriter, read_backup, replacing
-from ..options import CLUSTER, SLOW_CLUSTER, AsJson, Subcommands
-from ..output import Column, Row, age, fail, note, print_object, print_rows
+from mesos_actor.apps.backups.file import BackupWriter, read_backup, replacing
+from mesos_actor.apps.cli.options import CLUSTER, SLOW_CLUSTER, AsJson, Subcommands
+from mesos_actor.apps.cli.output import Column, Row, age, fail, note, print_object, print_rows
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.registry import RECORD_KINDS, ClusterRecord, FrameworkRecord, SecretRecord
+from mesos_actor.protocol.resources.text import amount_text
+from mesos_actor.raft.accounts import Accounts
+from mesos_actor.raft.backup import Backup, decode_backup, digest, encode_backup
+from mesos_actor.runtime.config_values import refused
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import activity
+from mesos_actor.runtime.registry_client import RegistryText, read_registry
+from mesos_actor.runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, STORE_FILE
+from mesos_actor.transport.security import SERVICE_USER, key_file, load_keys, user_key_dir
 
 WORK_DIR_MODE = 0o711
 
@@ -213,7 +213,7 @@ def export(
     """
     if work_dir and stale:
         raise BadParameter("--stale asks a running master, --work-dir reads a stopped one; give one of them")
-    from ...backups.history import fetch_history, read_history
+    from mesos_actor.apps.backups.history import fetch_history, read_history
 
     if work_dir:
         place = _find_registry(Path(work_dir).expanduser().absolute())
@@ -245,7 +245,7 @@ def _find_registry(work_dir: Path) -> Path:
 
 
 def _from_directory(place: Path) -> Backup:
-    from ....raft.offline import export_directory
+    from mesos_actor.raft.offline import export_directory
 
     backup, lost = export_directory(place, int(time.time() * 1_000_000))
     if lost:
@@ -327,10 +327,10 @@ def import_(
     Example, on each of three hosts:
       mesos-actor registry import saved.json --work-dir /var/lib/mesos-actor --config /etc/mesos-actor/master.toml
     """
-    from ....raft.offline import import_directory
-    from ...backups.history import restore_history
-    from ...daemon.config import load_config
-    from ...daemon.start_config import own_hosts, own_master, role_of
+    from mesos_actor.apps.backups.history import restore_history
+    from mesos_actor.apps.daemon.config import load_config
+    from mesos_actor.apps.daemon.start_config import own_hosts, own_master, role_of
+    from mesos_actor.raft.offline import import_directory
 
     options = {"masters": masters, "as": role_as, "port": port, "advertise": advertise, "config": config}
     settings = load_config({**options, "work_dir": work_dir, "key_dir": key_dir})
@@ -369,7 +369,7 @@ def import_(
 
 def _check_key(backup: Backup, key_dir: Path | None, accepts_new_key: bool) -> None:
     """Raise InvalidInput unless the master has the backup's key. `key_dir` is None for a master without security."""
-    from ....actors.leader_state.secret_store import SecretStore
+    from mesos_actor.actors.leader_state.secret_store import SecretStore
 
     wanted = next(record.key_fingerprint for record in backup.records if isinstance(record, ClusterRecord))
     if not wanted:

@@ -8,16 +8,16 @@ from typing import Annotated
 
 from typer import Argument, Option
 
-from ....features.jobs.shell.roles import ask_role
-from ....features.jobs.summary import submitted_kind
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Role
-from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
-from ....runtime.connection import Connection, new_id
-from ...terminal.listing import listing
-from ..events import local_time
-from ..options import CLUSTER, AsJson, SecureConnection, Subcommands
-from ..output import Column, fail, print_rows
+from mesos_actor.apps.cli.events import local_time
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, SecureConnection, Subcommands
+from mesos_actor.apps.cli.output import Column, fail, print_rows
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.jobs.shell.roles import ask_role
+from mesos_actor.features.jobs.summary import submitted_kind
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.access import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
+from mesos_actor.runtime.connection import Connection, new_id
 
 Name = Annotated[str, Argument(metavar="NAME", help="The secret's name, which is also its file name in a task.")]
 OfRole = Annotated[
@@ -62,8 +62,8 @@ def remove(
 
 def _users_of(cluster: Connection, name: str, role: str) -> list[str]:
     """The jobs whose tasks get this secret: those of its role, and of roles below that have none of its name."""
-    from ....features.job_client.shell import jobs
-    from ....features.jobs.specs.definition import secrets_of
+    from mesos_actor.features.job_client.shell import jobs
+    from mesos_actor.features.jobs.specs.definition import secrets_of
 
     holders = [row["role"] for row in cluster.query("secrets") if row["name"] == name]
     users = []

@@ -11,10 +11,10 @@ from typing import Annotated, Any, NoReturn
 
 from typer import BadParameter, Option
 
-from ....runtime.progress import activity
-from ...terminal.signatures import keyword, set_parameters
-from ..options import Masters, seconds_option
-from ..output import fail
+from mesos_actor.apps.cli.options import Masters, seconds_option
+from mesos_actor.apps.cli.output import fail
+from mesos_actor.apps.terminal.signatures import keyword, set_parameters
+from mesos_actor.runtime.progress import activity
 
 SWITCH = "switch"
 NUMBER = "number"
@@ -137,9 +137,9 @@ def start(**options: Any) -> None:
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --initialize
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --resources 'cpus:8;mem:16GiB' --attributes rack:r1
     """
-    from ....runtime.work_directory import daemon_in
-    from ...daemon.config import load_config
-    from ...daemon.start_config import KINDS, own_hosts, own_master, role_of
+    from mesos_actor.apps.daemon.config import load_config
+    from mesos_actor.apps.daemon.start_config import KINDS, own_hosts, own_master, role_of
+    from mesos_actor.runtime.work_directory import daemon_in
 
     check = options.pop("check")
     ready_file = options.pop("ready_file")
@@ -150,7 +150,7 @@ def start(**options: Any) -> None:
     if part.role != "agent":
         own_master(checked, part, own)
     if check:
-        from ..views.start_check import print_check
+        from mesos_actor.apps.cli.views.start_check import print_check
 
         print_check(checked, part)
         return
@@ -167,7 +167,7 @@ def start(**options: Any) -> None:
 
 def _become_daemon(options: dict[str, Any]) -> NoReturn:
     """Run the daemon in this process, which has many of its imports already. `stop` knows it by its command line."""
-    from ....isolation.zygote import show_as
+    from mesos_actor.isolation.zygote import show_as
 
     sys.stdout.flush()
     sys.stderr.flush()
@@ -176,7 +176,7 @@ def _become_daemon(options: dict[str, Any]) -> NoReturn:
         show_as(command)
     except OSError:
         os.execv(sys.executable, command)
-    from ...daemon.startup import run
+    from mesos_actor.apps.daemon.startup import run
 
     sys.exit(run(options))
 
@@ -202,12 +202,12 @@ def stop(
     take the work over at once. Nothing is deleted: at the next `start`, services, cron jobs and unfinished batches go
     on. To have a service's copies replaced before they stop, use `drain` first.
     """
-    from ....actors.problems.problem import counted, named
-    from ....runtime.work_directory import STORE_FILE, check_owner
-    from ...daemon.config import load_config
-    from ...daemon.greeting import OPENED_FILE
-    from ...daemon.start_config import KINDS
-    from ...daemon.stopping import end_daemon, end_tasks
+    from mesos_actor.actors.problems.problem import counted, named
+    from mesos_actor.apps.daemon.config import load_config
+    from mesos_actor.apps.daemon.greeting import OPENED_FILE
+    from mesos_actor.apps.daemon.start_config import KINDS
+    from mesos_actor.apps.daemon.stopping import end_daemon, end_tasks
+    from mesos_actor.runtime.work_directory import STORE_FILE, check_owner
 
     if role_as not in (None, "master", "agent"):
         raise BadParameter(f"--as: {role_as!r} is neither master nor agent")
@@ -276,13 +276,13 @@ def init(
     With --sasl, make a secret for Mesos' native scheduler driver. The masters also need the secret itself: run this on
     one master, and copy authorized/NAME.sasl to the others.
     """
-    from ....transport.security import create_client_key, create_cluster_key, user_key_dir
+    from mesos_actor.transport.security import create_client_key, create_cluster_key, user_key_dir
 
     if (principal := sasl if http is None else http) is not None:
         if client or None not in (http, sasl):
             raise BadParameter("give either --http or --client or --sasl")
-        from ....runtime.connection import Connection
-        from .keys import register_secret
+        from mesos_actor.apps.cli.operators.keys import register_secret
+        from mesos_actor.runtime.connection import Connection
 
         print(
             register_secret(Connection(masters, key_dir), principal, "sasl" if http is None else "http", expires or 0)

@@ -7,12 +7,16 @@ from typing import Annotated
 from msgspec.structs import replace
 from typer import Argument
 
-from ....features.job_client.shell.access_warnings import (
+from mesos_actor.apps.cli.operators import invitations, keys
+from mesos_actor.apps.cli.operators.access import Force
+from mesos_actor.apps.cli.options import CLUSTER, SecureConnection, Subcommands
+from mesos_actor.apps.cli.output import fail, note
+from mesos_actor.features.job_client.shell.access_warnings import (
     find_orphans,
     require_consent,
 )
-from ....features.job_client.shell.team_file import format_teams
-from ....features.job_client.shell.teams import (
+from mesos_actor.features.job_client.shell.team_file import format_teams
+from mesos_actor.features.job_client.shell.teams import (
     add_member,
     ask_key_holders,
     ask_revocable_people,
@@ -21,12 +25,8 @@ from ....features.job_client.shell.teams import (
     teams_order,
     with_rules,
 )
-from ....protocol.access import Access
-from ....runtime.connection import Connection
-from ..options import CLUSTER, SecureConnection, Subcommands
-from ..output import fail, note
-from . import invitations, keys
-from .access import Force
+from mesos_actor.protocol.access import Access
+from mesos_actor.runtime.connection import Connection
 
 Member = Annotated[str, Argument(metavar="USER", help="The person's name in the cluster.")]
 INVITATION_S = 86_400

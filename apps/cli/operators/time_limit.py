@@ -8,14 +8,14 @@ from msgspec import convert
 from msgspec.structs import replace
 from typer import BadParameter, Option
 
-from ....features.job_client.shell.policy_text import parse_limit_ms
-from ....protocol.durations import exact_text
-from ....protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit, UpdateTimeLimit
-from ....runtime.connection import Connection, new_id
-from ...terminal.cells import Quantity
-from ...terminal.listing import listing
-from ..options import CLUSTER, AsJson, Subcommands
-from ..output import Column, fail, note, print_rows
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
+from mesos_actor.apps.cli.output import Column, fail, note, print_rows
+from mesos_actor.apps.terminal.cells import Quantity
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.job_client.shell.policy_text import parse_limit_ms
+from mesos_actor.protocol.durations import exact_text
+from mesos_actor.protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit, UpdateTimeLimit
+from mesos_actor.runtime.connection import Connection, new_id
 
 OfRole = Annotated[str, Option("--role", metavar="ROLE", help="For this role and its sub-roles.")]
 OfPartition = Annotated[

@@ -6,21 +6,21 @@ from collections.abc import Sequence
 
 import msgspec
 
-from ....actors.constraints import check_move_target, site_of_row
-from ....features.job_client.shell import jobs
-from ....features.jobs.specs.services import ServiceSpec
-from ....features.jobs.summary import submitted_kind
-from ....protocol import instructions
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import choose_owner, is_declared, possible_owners
-from ....protocol.messages.operations import MoveVolume
-from ....protocol.resources.bundle import MIB, Resources, port_resources, total
-from ....protocol.rows.hosts import HostRow
-from ....protocol.rows.jobs import JobRow
-from ....runtime.connection import Connection, new_id
-from ....runtime.progress import Activity, activity
-from ..events import poll
-from ..output import Row, fail, note, printable
+from mesos_actor.actors.constraints import check_move_target, site_of_row
+from mesos_actor.apps.cli.events import poll
+from mesos_actor.apps.cli.output import Row, fail, note, printable
+from mesos_actor.features.job_client.shell import jobs
+from mesos_actor.features.jobs.specs.services import ServiceSpec
+from mesos_actor.features.jobs.summary import submitted_kind
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import choose_owner, is_declared, possible_owners
+from mesos_actor.protocol.messages.operations import MoveVolume
+from mesos_actor.protocol.resources.bundle import MIB, Resources, port_resources, total
+from mesos_actor.protocol.rows.hosts import HostRow
+from mesos_actor.protocol.rows.jobs import JobRow
+from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.progress import Activity, activity
 
 
 def move_volume(cluster: Connection, volume: Row, target: HostRow, *, keeps_ports: bool) -> None:

@@ -9,23 +9,23 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from typer import Argument, Option
 
-from ....actors.reservations import plans
-from ....actors.reservations.plans import select
-from ....features.jobs.shell.roles import ask_role
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.operations import ChangeResources
-from ....protocol.resources import operations
-from ....protocol.resources.bundle import Resource, Resources
-from ....protocol.resources.text import milli_of, scalar_text
-from ....runtime.connection import Connection, new_id
-from ...terminal.cells import amount
-from ...terminal.listing import listing
-from ..options import CLUSTER, AsJson, Subcommands
-from ..output import Column, Row, fail, note, print_rows, printable
-from .hosts import agents_of
+from mesos_actor.actors.reservations import plans
+from mesos_actor.actors.reservations.plans import select
+from mesos_actor.apps.cli.operators.hosts import agents_of
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
+from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows, printable
+from mesos_actor.apps.terminal.cells import amount
+from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.jobs.shell.roles import ask_role
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.operations import ChangeResources
+from mesos_actor.protocol.resources import operations
+from mesos_actor.protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.resources.text import milli_of, scalar_text
+from mesos_actor.runtime.connection import Connection, new_id
 
 if TYPE_CHECKING:
-    from ....protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows.hosts import HostRow
 
 
 Host = Annotated[str, Argument(metavar="HOST", help="A host name, or an agent's id.")]
@@ -230,7 +230,7 @@ def move(
     The tasks that use the volume are stopped while its files are copied. The other volumes of the same copy go along.
     The move continues if this command ends. To cancel a move, name the old host with --to.
     """
-    from .volume_moves import move_volume
+    from mesos_actor.apps.cli.operators.volume_moves import move_volume
 
     rows = _volumes(cluster, host, volume_id=name, role=role)
     left_behind = {(row["role"], row.get("moved_from")) for row in rows}

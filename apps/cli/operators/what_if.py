@@ -13,35 +13,35 @@ from typing import Annotated
 from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
 
-from ....features.history.shell.export import Columns, exporting
-from ....features.job_client.shell.applying import read_pool_file
-from ....features.job_client.shell.job_file import JobFile
-from ....features.job_client.shell.policy_text import parse_amounts, parse_limit_ms, parse_weight
-from ....protocol.durations import duration_ms
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Role, role_error
-from ....protocol.messages.clients import Order, SetRoleWeight
-from ....protocol.messages.history import QueryHistory
-from ....protocol.messages.quotas import DEFAULT_PARTITION, Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
-from ....protocol.resources.bundle import MILLI
-from ....protocol.validation.quotas import lineage
-from ....runtime.connection import Connection, new_id
-from ....runtime.progress import activity
-from ....simulation.what_if.history import HistoryReader
-from ....simulation.what_if.logs import read_log
-from ....simulation.what_if.plot import draw_svg
-from ....simulation.what_if.replay import JobOutcome, Replay
-from ....simulation.what_if.report import PoolComparison, make_report
-from ....simulation.what_if.workload import HostGroup, Size, Workload, parse_hosts
-from ...daemon.config import read_master_settings
-from ...terminal.cells import duration
-from ...terminal.style import Style
-from ..events import Since, Until, period_us
-from ..history import read_history
-from ..options import SLOWEST_CLUSTER, AsJson, number_option
-from ..output import print_object, write_file
-from ..views.what_if_view import headline, report_lines
-from .quota import quota_of_row
+from mesos_actor.apps.cli.events import Since, Until, period_us
+from mesos_actor.apps.cli.history import read_history
+from mesos_actor.apps.cli.operators.quota import quota_of_row
+from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, AsJson, number_option
+from mesos_actor.apps.cli.output import print_object, write_file
+from mesos_actor.apps.cli.views.what_if_view import headline, report_lines
+from mesos_actor.apps.daemon.config import read_master_settings
+from mesos_actor.apps.terminal.cells import duration
+from mesos_actor.apps.terminal.style import Style
+from mesos_actor.features.history.shell.export import Columns, exporting
+from mesos_actor.features.job_client.shell.applying import read_pool_file
+from mesos_actor.features.job_client.shell.job_file import JobFile
+from mesos_actor.features.job_client.shell.policy_text import parse_amounts, parse_limit_ms, parse_weight
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Role, role_error
+from mesos_actor.protocol.messages.clients import Order, SetRoleWeight
+from mesos_actor.protocol.messages.history import QueryHistory
+from mesos_actor.protocol.messages.quotas import DEFAULT_PARTITION, Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.validation.quotas import lineage
+from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.progress import activity
+from mesos_actor.simulation.what_if.history import HistoryReader
+from mesos_actor.simulation.what_if.logs import read_log
+from mesos_actor.simulation.what_if.plot import draw_svg
+from mesos_actor.simulation.what_if.replay import JobOutcome, Replay
+from mesos_actor.simulation.what_if.report import PoolComparison, make_report
+from mesos_actor.simulation.what_if.workload import HostGroup, Size, Workload, parse_hosts
 
 Repeated = list[str] | None
 EXPORTED_COLUMNS: Columns = {

@@ -8,11 +8,11 @@ from typing import Annotated
 
 from typer import Argument, Option
 
-from ....features.job_client.shell.applying import apply_file, read_source
-from ....runtime.connection import Connection
-from ..exit_status import Exit
-from ..options import SLOWEST_CLUSTER, AsJson, FileRole
-from ..output import print_applied
+from mesos_actor.apps.cli.exit_status import Exit
+from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, AsJson, FileRole
+from mesos_actor.apps.cli.output import print_applied
+from mesos_actor.features.job_client.shell.applying import apply_file, read_source
+from mesos_actor.runtime.connection import Connection
 
 
 def apply(

@@ -16,44 +16,49 @@ from typing import TYPE_CHECKING, Annotated
 from msgspec.structs import replace
 from typer import Argument, Option
 
-from ....actors.file_cursor import dropped_text, truncated_text
-from ....actors.framework_parts.absence import expiry_text, leaving_text
-from ....features.commands.instances import INTERRUPT, FailedInstance, InstanceScheduler
-from ....features.commands.results import CommandLocation, CommandState
-from ....features.commands.runs import Attempt, Chunk
-from ....features.job_client.shell import advice
-from ....features.job_client.shell.admission import admit
-from ....features.job_client.shell.local_files import checked_batch, with_local_files
-from ....features.jobs.batch.attempts import InstanceRecord
-from ....features.jobs.batch.output_names import DISCARD, earlier_name, file_name
-from ....features.jobs.batch.records import Instance
-from ....features.jobs.shell.watchdog import Watchdog
-from ....features.jobs.specs.entrances import RUN
-from ....features.jobs.specs.fields import index_texts
-from ....features.jobs.specs.jobs import BatchSpec, batch_spec
-from ....protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
-from ....protocol.errors import InvalidInput, LocalError, Unavailable
-from ....protocol.ids import Address, FrameworkId, TaskId, id_number
-from ....protocol.messages.containers import STREAMS
-from ....protocol.messages.values import OutputFile, OutputLimit, Status
-from ....protocol.task_state import Notice, Reason
-from ....runtime.connection import Connection
-from ....runtime.logs import Log
-from ....runtime.progress import Activity, activity
-from ....runtime.session import run
-from ...terminal.cells import duration
-from ..exit_status import Exit, exit_of_task, signal_name
-from ..options import SLOWEST_CLUSTER, FailoverTimeout
-from ..output import note
-from .task_options import GivenOptions, passed_names, with_task_options, without_spec_location
-from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput, is_output_collected
+from mesos_actor.actors.file_cursor import dropped_text, truncated_text
+from mesos_actor.actors.framework_parts.absence import expiry_text, leaving_text
+from mesos_actor.apps.cli.exit_status import Exit, exit_of_task, signal_name
+from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, FailoverTimeout
+from mesos_actor.apps.cli.output import note
+from mesos_actor.apps.cli.submission.task_options import (
+    GivenOptions,
+    passed_names,
+    with_task_options,
+    without_spec_location,
+)
+from mesos_actor.apps.cli.submission.task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput, is_output_collected
+from mesos_actor.apps.terminal.cells import duration
+from mesos_actor.features.commands.instances import INTERRUPT, FailedInstance, InstanceScheduler
+from mesos_actor.features.commands.results import CommandLocation, CommandState
+from mesos_actor.features.commands.runs import Attempt, Chunk
+from mesos_actor.features.job_client.shell import advice
+from mesos_actor.features.job_client.shell.admission import admit
+from mesos_actor.features.job_client.shell.local_files import checked_batch, with_local_files
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord
+from mesos_actor.features.jobs.batch.output_names import DISCARD, earlier_name, file_name
+from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.shell.watchdog import Watchdog
+from mesos_actor.features.jobs.specs.entrances import RUN
+from mesos_actor.features.jobs.specs.fields import index_texts
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
+from mesos_actor.protocol.errors import InvalidInput, LocalError, Unavailable
+from mesos_actor.protocol.ids import Address, FrameworkId, TaskId, id_number
+from mesos_actor.protocol.messages.containers import STREAMS
+from mesos_actor.protocol.messages.values import OutputFile, OutputLimit, Status
+from mesos_actor.protocol.task_state import Notice, Reason
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.progress import Activity, activity
+from mesos_actor.runtime.session import run
 
 if TYPE_CHECKING:
-    from ....features.job_client.shell.output_files import AttemptOutput
-    from ....protocol.messages.questions import QueryResult
-    from ....protocol.rows.queue import QueueRow
-    from ....protocol.rows.tasks import LocatedTask
-    from .task_terminal import TaskTerminal
+    from mesos_actor.apps.cli.submission.task_terminal import TaskTerminal
+    from mesos_actor.features.job_client.shell.output_files import AttemptOutput
+    from mesos_actor.protocol.messages.questions import QueryResult
+    from mesos_actor.protocol.rows.queue import QueueRow
+    from mesos_actor.protocol.rows.tasks import LocatedTask
 
 SAME_SIGTERM_S = 1.0
 """A second SIGTERM within this time is not the user's wish to leave at once. One that is sent to all processes of a
@@ -236,7 +241,7 @@ class Foreground(InstanceScheduler):
 
     def _tell_place(self, row: QueueRow) -> None:
         """The progress line follows every change. A log gets a line only for a new reason."""
-        from ..views.queue_view import queue_text
+        from mesos_actor.apps.cli.views.queue_view import queue_text
 
         self._activity.text = queue_text(row, self.now_s)
         if row["reason"] != self._told_reason:
@@ -319,7 +324,7 @@ class Foreground(InstanceScheduler):
             self.output_lost = True
             _tell(f"{location.task_id} has finished, but its sandbox is not known; see: mesos-actor logs")
         elif self.task_spec.output_files:
-            from ....features.job_client.shell.output_files import declared_parts
+            from mesos_actor.features.job_client.shell.output_files import declared_parts
 
             status = attempt.status
             task: LocatedTask = {
@@ -521,7 +526,7 @@ class Interactive(Foreground):
         super().output_arrived(index, attempt, stream, chunk)
 
     def _terminal_of(self, task_id: TaskId) -> TaskTerminal:
-        from .task_terminal import TaskTerminal
+        from mesos_actor.apps.cli.submission.task_terminal import TaskTerminal
 
         if task_id not in self._terminals:
             for earlier in self._terminals.values():
@@ -628,7 +633,7 @@ def _check_answered(batch: Foreground) -> None:
 def _fetch_declared_files(batch: Foreground, cluster: Connection) -> None:
     if not batch.declared or batch.left:
         return
-    from ....features.job_client.shell.output_files import fetch_declared
+    from mesos_actor.features.job_client.shell.output_files import fetch_declared
 
     if batch.interrupted:  # the hint on how to run the rest leaves these instances out
         _tell("fetching the files of the finished instances; Ctrl-C leaves at once")
@@ -674,7 +679,7 @@ def run_command(
     """
     written = given(command or [])
     if "parent" in written:
-        from ....features.jobs.shell.names import job_id
+        from mesos_actor.features.jobs.shell.names import job_id
 
         written["parent"] = job_id(cluster, written["parent"], exact=True)
 

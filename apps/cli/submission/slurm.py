@@ -9,8 +9,8 @@ from typing import Annotated
 
 from typer import Argument
 
-from ..options import Subcommands
-from ..output import fail, note
+from mesos_actor.apps.cli.options import Subcommands
+from mesos_actor.apps.cli.output import fail, note
 
 
 def install(
@@ -21,7 +21,7 @@ def install(
     Programs that find these commands treat this cluster as a Slurm cluster. A real Slurm's commands are never replaced.
     To uninstall, delete the files.
     """
-    from ....features.slurm.shell.commands import COMMANDS, is_ours, write_commands
+    from mesos_actor.features.slurm.shell.commands import COMMANDS, is_ours, write_commands
 
     directory = directory.expanduser().absolute()
     for path in (directory / name for name in COMMANDS):

@@ -8,16 +8,10 @@ from typing import Annotated
 
 from typer import Argument, BadParameter, Context, Option
 
-from ....features.job_client.shell import advice
-from ....features.job_client.shell import local_files as spec_files
-from ....features.job_client.shell.batches import Conditions, Draft, draft_of_source, start_batch, with_conditions
-from ....features.job_client.shell.local_files import checked_batch, with_local_files
-from ....protocol.errors import InvalidInput
-from ....runtime.connection import Connection
-from ..exit_status import Exit
-from ..options import HAS_DASHES, SLOWEST_CLUSTER, AsJson, is_typed
-from ..output import print_applied, print_object
-from .task_options import (
+from mesos_actor.apps.cli.exit_status import Exit
+from mesos_actor.apps.cli.options import HAS_DASHES, SLOWEST_CLUSTER, AsJson, is_typed
+from mesos_actor.apps.cli.output import print_applied, print_object
+from mesos_actor.apps.cli.submission.task_options import (
     FROM_INPUT,
     ITEMS,
     GivenOptions,
@@ -29,6 +23,18 @@ from .task_options import (
     with_task_options,
     without_spec_location,
 )
+from mesos_actor.features.job_client.shell import advice
+from mesos_actor.features.job_client.shell import local_files as spec_files
+from mesos_actor.features.job_client.shell.batches import (
+    Conditions,
+    Draft,
+    draft_of_source,
+    start_batch,
+    with_conditions,
+)
+from mesos_actor.features.job_client.shell.local_files import checked_batch, with_local_files
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.connection import Connection
 
 
 def _draft_of_options(given: GivenOptions, words: list[str]) -> Draft:
@@ -37,8 +43,8 @@ def _draft_of_options(given: GivenOptions, words: list[str]) -> Draft:
 
 
 def _draft_of_rerun(cluster: Connection, line: Context, given: GivenOptions, word: str, whole: Draft | None) -> Draft:
-    from ....features.job_client.shell.reruns import draft_of_rerun
-    from ....features.jobs.shell.names import find_job
+    from mesos_actor.features.job_client.shell.reruns import draft_of_rerun
+    from mesos_actor.features.jobs.shell.names import find_job
 
     changes = whole or changed_fields(line, given)
     indexes = given.keywords["indexes"] if is_typed(line, "indexes") else None
@@ -55,7 +61,7 @@ def _draft_of_file(cluster: Connection, line: Context, given: GivenOptions, name
         if not is_spec(raw):
             return _draft_of_options(partial(given, each=True), [ITEMS, *command_lines(raw)])
 
-    from ....features.job_client.shell.job_file import JobFile
+    from mesos_actor.features.job_client.shell.job_file import JobFile
 
     refuse_task_options(line, given, is_rerun=is_rerun)
     path = Path(name)

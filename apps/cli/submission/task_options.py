@@ -11,12 +11,12 @@ from typing import Annotated, Any
 
 from typer import BadParameter, Context, Option
 
-from ....features.jobs.specs.fields import CHANGEABLE_KEYS, MAX_STEM_CHARS, group_name, program_name
-from ....features.jobs.specs.placeholders import RUN_ITEM
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import plain_name
-from ...terminal.signatures import parameters_of, set_parameters
-from ..options import choice, is_typed, number_option
+from mesos_actor.apps.cli.options import choice, is_typed, number_option
+from mesos_actor.apps.terminal.signatures import parameters_of, set_parameters
+from mesos_actor.features.jobs.specs.fields import CHANGEABLE_KEYS, MAX_STEM_CHARS, group_name, program_name
+from mesos_actor.features.jobs.specs.placeholders import RUN_ITEM
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import plain_name
 
 ITEMS = ":::"
 """Each word after this separator is an item, as in GNU parallel."""
@@ -138,7 +138,7 @@ def passed_names(given: GivenOptions) -> list[str]:
     """Return the names of the user's variables that the options pass on."""
     names = [text for text in given.keywords["env"] or () if "=" not in text]
     if given.keywords["env_all"]:
-        from ....features.job_client.shell.own_variables import ALL
+        from mesos_actor.features.job_client.shell.own_variables import ALL
 
         names.append(ALL)
     return names
@@ -410,7 +410,7 @@ def batch_from_options(
     ] = None,
 ) -> dict[str, Any]:
     """Build a batch with one group, in the format of a spec file."""
-    from ....protocol.validation.limit_text import limit_pairs
+    from mesos_actor.protocol.validation.limit_text import limit_pairs
 
     container: dict[str, Any] = {
         "image": image,
@@ -566,7 +566,7 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
     InvalidInput if there is nothing to run."""
     command, items = split_items(words)
     if items is None:
-        from ....features.job_client.shell.local_files import read_file
+        from mesos_actor.features.job_client.shell.local_files import read_file
 
         raw = read_file(Path(FROM_INPUT))
         items = item_lines(raw) if command else command_lines(raw)

@@ -25,11 +25,11 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable
 
-from ....features.commands.input import InputRead
-from ....protocol.errors import LocalError
-from ....protocol.flow import PIECE_BYTES
-from ....protocol.ids import TaskId
-from ....runtime.standard_streams import OutputLost, silence
+from mesos_actor.features.commands.input import InputRead
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.flow import PIECE_BYTES
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.runtime.standard_streams import OutputLost, silence
 
 FOREGROUND_S = 0.5
 """Interval at which a background job checks whether it may read its terminal."""

@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from ....features.commands.results import CommandLocation
-from ....features.commands.runs import Chunk
-from ....protocol.errors import MesosActorError
-from ....runtime.agent_client import read_task
-from ....runtime.connection import Connection
-from ..exec_client import type_into
-from ..output import note
+from mesos_actor.apps.cli.exec_client import type_into
+from mesos_actor.apps.cli.output import note
+from mesos_actor.features.commands.results import CommandLocation
+from mesos_actor.features.commands.runs import Chunk
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.runtime.agent_client import read_task
+from mesos_actor.runtime.connection import Connection
 
 ATTACH_AGAIN_S = 1.0
 

@@ -6,18 +6,18 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from ....features.jobs.summary import submitted_kind
-from ....protocol.ids import id_number
-from ....protocol.resources.text import amount_text
-from ...terminal.cells import Quantity, age, amount, duration, usage
-from ...terminal.table import WIDE, Column, RowT
+from mesos_actor.apps.terminal.cells import Quantity, age, amount, duration, usage
+from mesos_actor.apps.terminal.table import WIDE, Column, RowT
+from mesos_actor.features.jobs.summary import submitted_kind
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.resources.text import amount_text
 
 if TYPE_CHECKING:
-    from ....protocol.rows.cluster import OfferRow
-    from ....protocol.rows.explanations import HostRefusal
-    from ....protocol.rows.hosts import HostRow
-    from ....protocol.rows.jobs import JobRow
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.cluster import OfferRow
+    from mesos_actor.protocol.rows.explanations import HostRefusal
+    from mesos_actor.protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 OWN_COLUMNS = {"cpus": 0, "mem": 0, "gpus": 1, "disk": 4}

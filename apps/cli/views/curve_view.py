@@ -7,15 +7,15 @@ from collections.abc import Mapping, Sequence
 from functools import reduce
 from typing import TYPE_CHECKING
 
-from ....features.curves.shell.reading import read_curves
-from ....protocol.curves import Curve, Point, merge_points
-from ....runtime.client import Client
-from ...terminal.cells import duration, printable, size
-from ...terminal.style import Style
-from .columns import scalars
+from mesos_actor.apps.cli.views.columns import scalars
+from mesos_actor.apps.terminal.cells import duration, printable, size
+from mesos_actor.apps.terminal.style import Style
+from mesos_actor.features.curves.shell.reading import read_curves
+from mesos_actor.protocol.curves import Curve, Point, merge_points
+from mesos_actor.runtime.client import Client
 
 if TYPE_CHECKING:
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 COLUMNS = 30
 MIN_QUIET_MS = 60_000

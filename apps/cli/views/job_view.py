@@ -10,26 +10,41 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ....features.jobs.report.interruptions import count_interruptions, interruptions_text
-from ....features.jobs.shell.lookup import attempts_of, id_lists, label, read_history, runs_of
-from ....features.jobs.shell.tasks import JobTarget, chosen_tasks, is_live, locate_tasks, newest_tasks, read_hosts
-from ....features.jobs.summary import CRON_LABEL, count_waiting, has_ended, instance_of, kind_of, outcome_text, state_of
-from ....protocol.errors import InvalidInput, NotFound
-from ....protocol.task_state import TERMINAL
-from ....runtime.client import Client
-from ...terminal.cells import age, amount, cpu_time, duration, size
-from ...terminal.style import Style
-from ...terminal.table import WIDE, Column, View
-from ..output import print_object
-from .columns import ends_in, progress_of, resource_columns, scalars, task_reason
-from .queue_view import queue_text, starts_in
+from mesos_actor.apps.cli.output import print_object
+from mesos_actor.apps.cli.views.columns import ends_in, progress_of, resource_columns, scalars, task_reason
+from mesos_actor.apps.cli.views.queue_view import queue_text, starts_in
+from mesos_actor.apps.terminal.cells import age, amount, cpu_time, duration, size
+from mesos_actor.apps.terminal.style import Style
+from mesos_actor.apps.terminal.table import WIDE, Column, View
+from mesos_actor.features.jobs.report.interruptions import count_interruptions, interruptions_text
+from mesos_actor.features.jobs.shell.lookup import attempts_of, id_lists, label, read_history, runs_of
+from mesos_actor.features.jobs.shell.tasks import (
+    JobTarget,
+    chosen_tasks,
+    is_live,
+    locate_tasks,
+    newest_tasks,
+    read_hosts,
+)
+from mesos_actor.features.jobs.summary import (
+    CRON_LABEL,
+    count_waiting,
+    has_ended,
+    instance_of,
+    kind_of,
+    outcome_text,
+    state_of,
+)
+from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.runtime.client import Client
 
 if TYPE_CHECKING:
-    from ....features.jobs.report.record import JobReport
-    from ....protocol.rows import Amounts
-    from ....protocol.rows.explanations import Description, KeptFiles
-    from ....protocol.rows.jobs import JobAccounting, JobRow, ListedJob, PastJob, ScaleState
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.features.jobs.report.record import JobReport
+    from mesos_actor.protocol.rows import Amounts
+    from mesos_actor.protocol.rows.explanations import Description, KeptFiles
+    from mesos_actor.protocol.rows.jobs import JobAccounting, JobRow, ListedJob, PastJob, ScaleState
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 MAX_TASKS = 10
@@ -155,7 +170,7 @@ async def describe_task(client: Client, target: JobTarget) -> Description:
 
 async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobReport]:
     """Return the job's report, and what `show` adds to it: the present use, the addresses, and the files."""
-    from ....features.jobs.shell.report import read_report
+    from mesos_actor.features.jobs.shell.report import read_report
 
     report = await read_report(client, job)
     if kind_of(job) == "cron":
@@ -184,8 +199,8 @@ async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobRep
 
 async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Sequence[TaskRow] = ()) -> Description:
     """Of the `older` tasks, only the files count."""
-    from ....features.curves.shell.reading import choose_drawn, read_curves
-    from ....features.job_client.shell.kept_files import describe_files
+    from mesos_actor.features.curves.shell.reading import choose_drawn, read_curves
+    from mesos_actor.features.job_client.shell.kept_files import describe_files
 
     (listed,) = await with_history(client, [job])
     description: Description = {"job": listed, "tasks": tasks, "addresses": []}
@@ -200,7 +215,7 @@ async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Se
 
 async def _add_last_crash(client: Client, description: Description) -> None:
     """The copy that has crashed shows a leak best, but its replacement has taken its place among the tasks."""
-    from ....features.curves.shell.reading import read_curves
+    from mesos_actor.features.curves.shell.reading import read_curves
 
     match = {"framework_id": description["job"]["framework_id"], "state": "FAILED"}
     for task in await locate_tasks(client, await read_history(client, "tasks", match, 1)):
@@ -209,8 +224,8 @@ async def _add_last_crash(client: Client, description: Description) -> None:
 
 
 async def _add_present_use(client: Client, tasks: Sequence[TaskRow]) -> None:
-    from ....runtime.fan_out import fan_out
-    from .top_view import read_usage
+    from mesos_actor.apps.cli.views.top_view import read_usage
+    from mesos_actor.runtime.fan_out import fan_out
 
     agents = await read_hosts(client, {task["agent_id"] for task in tasks})
     answers = await fan_out(agents, lambda agent: read_usage(client, agent))
@@ -225,7 +240,7 @@ async def _add_present_use(client: Client, tasks: Sequence[TaskRow]) -> None:
 
 
 async def _read_addresses(client: Client, job: JobRow, tasks: Sequence[TaskRow]) -> list[str]:
-    from ....features.dns.shell.endpoints import read_endpoints
+    from mesos_actor.features.dns.shell.endpoints import read_endpoints
 
     try:
         ready = (await read_endpoints(client, job["framework_id"])).endpoints
@@ -237,10 +252,10 @@ async def _read_addresses(client: Client, job: JobRow, tasks: Sequence[TaskRow])
 
 
 async def _add_lost_results(client: Client, description: Description, attempts: Sequence[JobRow]) -> None:
-    from ....protocol.messages.jobs import OUTPUT_LABEL
+    from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 
     if OUTPUT_LABEL in description["job"]["labels"]:
-        from ....features.job_client.shell.output_files import lost_instances
+        from mesos_actor.features.job_client.shell.output_files import lost_instances
 
         with contextlib.suppress(InvalidInput):  # not everybody who sees a job may read its files
             lost = await lost_instances(client, attempts)
@@ -281,9 +296,9 @@ def print_job(found: Description, report: JobReport) -> None:
 
 
 def _print_curves(found: Description) -> None:
-    from ....features.curves.shell.reading import choose_drawn
-    from ....protocol.curves import Curve
-    from .curve_view import curve_lines
+    from mesos_actor.apps.cli.views.curve_view import curve_lines
+    from mesos_actor.features.curves.shell.reading import choose_drawn
+    from mesos_actor.protocol.curves import Curve
 
     crashed = [found["last_crashed"]] if "last_crashed" in found else []
     drawn = {task["task_id"]: task for task in (*crashed, *choose_drawn(found["tasks"]))}
@@ -297,7 +312,7 @@ def _print_fields(fields: dict[str, str], found: Description, measured: str) -> 
     if "files" in found:
         fields |= _file_fields(found["files"])
     if lost := found.get("lost_results"):
-        from ....features.jobs.report.origin import rerun_command
+        from mesos_actor.features.jobs.report.origin import rerun_command
 
         rerun = rerun_command(found["job"])
         fields["lost files"] = f"those of {lost:,} instances; run them with: {rerun}"
@@ -311,14 +326,14 @@ def _killed_processes(tasks: Sequence[TaskRow]) -> str:
     if not harmed:
         return ""
 
-    from ....actors.problems.problem import counted, named
+    from mesos_actor.actors.problems.problem import counted, named
 
     count = sum(task.get("oom_kills", 0) for task in tasks)
     return f"{counted(count, 'process', 'processes')} for lack of memory, in the running task {named(harmed, 1)}"
 
 
 def _file_fields(files: KeptFiles) -> dict[str, str]:
-    from ....runtime.removal_text import utc_text
+    from mesos_actor.runtime.removal_text import utc_text
 
     fields = {}
     if "kept_until_us" in files:

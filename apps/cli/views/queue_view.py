@@ -6,12 +6,12 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from ...terminal.cells import Quantity, duration, percent
-from ...terminal.table import Column
-from .columns import resource_columns
+from mesos_actor.apps.cli.views.columns import resource_columns
+from mesos_actor.apps.terminal.cells import Quantity, duration, percent
+from mesos_actor.apps.terminal.table import Column
 
 if TYPE_CHECKING:
-    from ....protocol.rows.queue import QueueRow, ShareRow
+    from mesos_actor.protocol.rows.queue import QueueRow, ShareRow
 
 MAX_NAMED_HOSTS = 3
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ...daemon.check import check
-from ...daemon.reload import shown_value
-from ...daemon.start_config import KINDS, ProcessRole, StartConfig
-from ..exit_status import Exit
-from ..output import Column, fail, print_rows
+from mesos_actor.apps.cli.exit_status import Exit
+from mesos_actor.apps.cli.output import Column, fail, print_rows
+from mesos_actor.apps.daemon.check import check
+from mesos_actor.apps.daemon.reload import shown_value
+from mesos_actor.apps.daemon.start_config import KINDS, ProcessRole, StartConfig
 
 SETTINGS = (Column("SETTING", "name"), Column("FROM", "source"), Column("VALUE", "value", prose=True))
 FINDINGS = (Column("CHECK", "subject"), Column("RESULT", "result"), Column("TEXT", "text", prose=True))

@@ -6,21 +6,21 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from ....features.jobs.summary import away_text
-from ....runtime.connection import Connection
-from ...terminal.cells import age, printable, usage
-from ...terminal.listing import watchable
-from ...terminal.style import BOLD, GREEN, PLAIN, Style, colour_of
-from ...terminal.table import VIEW
-from ..exit_status import Exit
-from ..options import CLUSTER, AsJson
-from ..output import print_object
-from .columns import scalars
+from mesos_actor.apps.cli.exit_status import Exit
+from mesos_actor.apps.cli.options import CLUSTER, AsJson
+from mesos_actor.apps.cli.output import print_object
+from mesos_actor.apps.cli.views.columns import scalars
+from mesos_actor.apps.terminal.cells import age, printable, usage
+from mesos_actor.apps.terminal.listing import watchable
+from mesos_actor.apps.terminal.style import BOLD, GREEN, PLAIN, Style, colour_of
+from mesos_actor.apps.terminal.table import VIEW
+from mesos_actor.features.jobs.summary import away_text
+from mesos_actor.runtime.connection import Connection
 
 if TYPE_CHECKING:
-    from ....protocol.rows import JsonObject
-    from ....protocol.rows.cluster import StatusRow
-    from ....protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows import JsonObject
+    from mesos_actor.protocol.rows.cluster import StatusRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 
 def problem_lines(status: StatusRow, style: Style = PLAIN) -> Iterator[str]:

@@ -10,21 +10,21 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from ....protocol.errors import Unavailable
-from ....protocol.ids import id_number
-from ....runtime import agent_client
-from ....runtime.client import Client
-from ....runtime.fan_out import fan_out
-from ....runtime.loop_signals import loop_signals
-from ....runtime.progress import activity
-from ...terminal import screen
-from ...terminal.cells import Quantity, cpu_time, size, usage
-from ...terminal.style import PLAIN, YELLOW, Style
-from ...terminal.table import Column, View
+from mesos_actor.apps.terminal import screen
+from mesos_actor.apps.terminal.cells import Quantity, cpu_time, size, usage
+from mesos_actor.apps.terminal.style import PLAIN, YELLOW, Style
+from mesos_actor.apps.terminal.table import Column, View
+from mesos_actor.protocol.errors import Unavailable
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.runtime import agent_client
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.fan_out import fan_out
+from mesos_actor.runtime.loop_signals import loop_signals
+from mesos_actor.runtime.progress import activity
 
 if TYPE_CHECKING:
-    from ....protocol.rows import JsonObject
-    from ....protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows import JsonObject
+    from mesos_actor.protocol.rows.hosts import HostRow
 
 
 MAX_SILENT = 5

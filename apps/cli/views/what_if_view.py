@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ....simulation.what_if.plot import sample_queue, sample_use, sum_layers
-from ....simulation.what_if.replay import JobOutcome
-from ....simulation.what_if.report import GroupWaits, ReplayReport, Waits
-from ...terminal.cells import duration, number, percent, printable
-from ...terminal.style import Style
-from ...terminal.table import Column, Row, table_lines
+from mesos_actor.apps.terminal.cells import duration, number, percent, printable
+from mesos_actor.apps.terminal.style import Style
+from mesos_actor.apps.terminal.table import Column, Row, table_lines
+from mesos_actor.simulation.what_if.plot import sample_queue, sample_use, sum_layers
+from mesos_actor.simulation.what_if.replay import JobOutcome
+from mesos_actor.simulation.what_if.report import GroupWaits, ReplayReport, Waits
 
 SHOWN_GROUPS = 10
 CHART_COLUMNS = 64

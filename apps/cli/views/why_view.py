@@ -8,22 +8,22 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from ....actors.problems.problem import counted, named
-from ....features.jobs.summary import AGAIN_LABEL, RESTORE_ADVICE, away_text, count_waiting, submitted_kind
-from ....protocol.ids import id_number
-from ....protocol.task_state import HELD_BY_RESTORE
-from ...terminal.style import Style
-from ..events import event_texts, holder_text
-from ..output import age, print_rows, printable
-from .columns import REFUSALS, agent_state, ends_in, progress_of
-from .queue_view import queue_text
-from .status_view import lines_of_problem
+from mesos_actor.actors.problems.problem import counted, named
+from mesos_actor.apps.cli.events import event_texts, holder_text
+from mesos_actor.apps.cli.output import age, print_rows, printable
+from mesos_actor.apps.cli.views.columns import REFUSALS, agent_state, ends_in, progress_of
+from mesos_actor.apps.cli.views.queue_view import queue_text
+from mesos_actor.apps.cli.views.status_view import lines_of_problem
+from mesos_actor.apps.terminal.style import Style
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, RESTORE_ADVICE, away_text, count_waiting, submitted_kind
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.task_state import HELD_BY_RESTORE
 
 if TYPE_CHECKING:
-    from ....protocol.rows import JsonObject
-    from ....protocol.rows.explanations import ExplainedJob, Explanation, HostRefusal
-    from ....protocol.rows.jobs import JobRow
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows import JsonObject
+    from mesos_actor.protocol.rows.explanations import ExplainedJob, Explanation, HostRefusal
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 MAX_TEXTS = 3

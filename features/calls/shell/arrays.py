@@ -11,7 +11,7 @@ from importlib import import_module
 from pickle import PickleBuffer
 from typing import Any
 
-from ..values import MIN_BUFFER_BYTES
+from mesos_actor.features.calls.values import MIN_BUFFER_BYTES
 
 Reduced = tuple[Any, ...] | None
 """As from `__reduce__`; None leaves the object to pickle."""

@@ -10,7 +10,14 @@ import os
 import sys
 from pathlib import Path
 
-from .caches import VERSION, activate, directory_of, fingerprint, hold, split_description
+from mesos_actor.features.calls.shell.caches import (
+    VERSION,
+    activate,
+    directory_of,
+    fingerprint,
+    hold,
+    split_description,
+)
 
 IMAGE_WORKDIR = "MESOS_ACTOR_IMAGE_WORKDIR"
 problems: list[str] = []
@@ -41,7 +48,7 @@ def enter(module: str, sends_progress: bool = True) -> None:
             if hold(directory) and not own_packages:
                 python = activate(directory)
             else:
-                from .building import build_as_executor
+                from mesos_actor.features.calls.shell.building import build_as_executor
 
                 python = build_as_executor(directory, description, own_packages, sends_progress)
         elif is_this_interpreter(python):

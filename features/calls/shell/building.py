@@ -21,20 +21,28 @@ from importlib.metadata import version
 from importlib.util import find_spec
 from pathlib import Path
 
-from ....actors.executor import Executor
-from ....protocol.environment import SANDBOX
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import TaskId
-from ....protocol.messages.values import Task
-from ....protocol.resources.text import size_text
-from ....runtime.session import run_executor
-from ...job_client.shell.mirrors import Mirror, find_mirror, hide_passwords
-from ...job_client.shell.requirements import PYLOCK, names_file, split_off_pypi, unpack_requirements
-from ..environment import BUILDING, REQUIREMENTS_FILE, Environment
-from .caches import DESCRIPTION_FILE, PACKAGE, VERSION, activate, directory_of, hold, split_description
-from .environments import describe_command_environment
-from .eviction import UV_CACHE, evict_environments, locked, measure_files
-from .power_cuts import writing_durably
+from mesos_actor.actors.executor import Executor
+from mesos_actor.features.calls.environment import BUILDING, REQUIREMENTS_FILE, Environment
+from mesos_actor.features.calls.shell.caches import (
+    DESCRIPTION_FILE,
+    PACKAGE,
+    VERSION,
+    activate,
+    directory_of,
+    hold,
+    split_description,
+)
+from mesos_actor.features.calls.shell.environments import describe_command_environment
+from mesos_actor.features.calls.shell.eviction import UV_CACHE, evict_environments, locked, measure_files
+from mesos_actor.features.calls.shell.power_cuts import writing_durably
+from mesos_actor.features.job_client.shell.mirrors import Mirror, find_mirror, hide_passwords
+from mesos_actor.features.job_client.shell.requirements import PYLOCK, names_file, split_off_pypi, unpack_requirements
+from mesos_actor.protocol.environment import SANDBOX
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.values import Task
+from mesos_actor.protocol.resources.text import size_text
+from mesos_actor.runtime.session import run_executor
 
 REPORT_S = 5.0
 POLL_S = 0.1

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from ..values import Block, Holder, Keeping, Parcel, Part
-from .wire import CallData
+from mesos_actor.features.calls.shell.wire import CallData
+from mesos_actor.features.calls.values import Block, Holder, Keeping, Parcel, Part
 
 if TYPE_CHECKING:
     from concurrent.futures import Future

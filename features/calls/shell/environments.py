@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ....protocol.errors import InvalidInput
-from ...job_client.shell.requirements import OURS, Requirements, requirements_of
-from ..environment import REQUIREMENTS_FILE, Environment
-from .caches import DESCRIPTION_FILE, VERSION, fingerprint
-from .modules import target_records
+from mesos_actor.features.calls.environment import REQUIREMENTS_FILE, Environment
+from mesos_actor.features.calls.shell.caches import DESCRIPTION_FILE, VERSION, fingerprint
+from mesos_actor.features.calls.shell.modules import target_records
+from mesos_actor.features.job_client.shell.requirements import OURS, Requirements, requirements_of
+from mesos_actor.protocol.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from ...jobs.specs.jobs import TaskSpec
+    from mesos_actor.features.jobs.specs.jobs import TaskSpec
 
 MAX_REQUIREMENTS_BYTES = 900_000
 """When compressed. They must fit into one record of the actors' supervisor."""

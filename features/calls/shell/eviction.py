@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from .caches import DESCRIPTION_FILE, PACKAGE
+from mesos_actor.features.calls.shell.caches import DESCRIPTION_FILE, PACKAGE
 
 DISK_SHARE = 10
 """What a user's unused environments add to the latest one stays within one part in so many of their disk. So does

@@ -22,35 +22,41 @@ from typing import Any, ParamSpec, TypeVar, Unpack
 
 import msgspec
 
-from ....actors.framework_parts.absence import leaving_text
-from ....protocol import environment
-from ....protocol.durations import duration_ms
-from ....protocol.errors import InvalidInput, Unavailable
-from ....protocol.ids import ExecutorId
-from ....protocol.messages.values import ExecutorInfo
-from ....protocol.resources.bundle import Resources
-from ....runtime.config_values import name_of
-from ....runtime.connection import Connection
-from ....runtime.credentials import Masters, credentials
-from ....runtime.logs import Log, ProgramLog
-from ....runtime.session import run
-from ....transport.lane import LaneDialer
-from ....transport.routing.routes import Routes, relay_pass
-from ...job_client.shell.programs import TIMEOUT_S, ProgramJob
-from ...jobs.shell.watchdog import Watchdog
-from ...jobs.specs.entrances import CALLS
-from ...jobs.specs.options import JobOptions, as_parsed
-from ..environment import surroundings_of
-from ..lane import MAX_FRAME_BYTES
-from ..values import SEED_BYTES, Keeping
-from .content import CallContent
-from .environments import describe_environment, working_directory
-from .framework import CallableFramework
-from .futures import TERMINATION_GRACE_S, CallFuture, Calls
-from .module_store import StoredModules, send_in_thread
-from .pickling import FunctionCache, PickleCall, apply_to_chunk, pickled_initializer, put
-from .results import RemoteError, RemoteTraceback, WorkerLost
-from .wire import BEGUN, RESULTS, WorkerSettings
+from mesos_actor.actors.framework_parts.absence import leaving_text
+from mesos_actor.features.calls.environment import surroundings_of
+from mesos_actor.features.calls.lane import MAX_FRAME_BYTES
+from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.shell.environments import describe_environment, working_directory
+from mesos_actor.features.calls.shell.framework import CallableFramework
+from mesos_actor.features.calls.shell.futures import TERMINATION_GRACE_S, CallFuture, Calls
+from mesos_actor.features.calls.shell.module_store import StoredModules, send_in_thread
+from mesos_actor.features.calls.shell.pickling import (
+    FunctionCache,
+    PickleCall,
+    apply_to_chunk,
+    pickled_initializer,
+    put,
+)
+from mesos_actor.features.calls.shell.results import RemoteError, RemoteTraceback, WorkerLost
+from mesos_actor.features.calls.shell.wire import BEGUN, RESULTS, WorkerSettings
+from mesos_actor.features.calls.values import SEED_BYTES, Keeping
+from mesos_actor.features.job_client.shell.programs import TIMEOUT_S, ProgramJob
+from mesos_actor.features.jobs.shell.watchdog import Watchdog
+from mesos_actor.features.jobs.specs.entrances import CALLS
+from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.ids import ExecutorId
+from mesos_actor.protocol.messages.values import ExecutorInfo
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.runtime.config_values import name_of
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.credentials import Masters, credentials
+from mesos_actor.runtime.logs import Log, ProgramLog
+from mesos_actor.runtime.session import run
+from mesos_actor.transport.lane import LaneDialer
+from mesos_actor.transport.routing.routes import Routes, relay_pass
 
 __all__ = ["CallFuture", "ClusterExecutor", "RemoteError", "RemoteTraceback", "WorkerLost"]
 

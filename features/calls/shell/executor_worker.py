@@ -7,13 +7,13 @@ import sys
 import traceback
 from pathlib import Path
 
-from ....actors.executor import error_text
-from ....runtime.session import run_executor
-from ..environment import CLASS_FILE
-from .bootstrap import add_user_folders, missing_module_hint, problems
-from .caches import VERSION
-from .output import print_by_line
-from .unpacking import unpack_modules
+from mesos_actor.actors.executor import error_text
+from mesos_actor.features.calls.environment import CLASS_FILE
+from mesos_actor.features.calls.shell.bootstrap import add_user_folders, missing_module_hint, problems
+from mesos_actor.features.calls.shell.caches import VERSION
+from mesos_actor.features.calls.shell.output import print_by_line
+from mesos_actor.features.calls.shell.unpacking import unpack_modules
+from mesos_actor.runtime.session import run_executor
 
 
 def main() -> None:

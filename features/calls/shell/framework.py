@@ -17,39 +17,49 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ....actors.built_in_framework import BuiltInFramework
-from ....actors.constraints import Constraint, first_unmet
-from ....actors.framework import DEFAULT_REFUSE_S, executor_task
-from ....protocol.durations import FAILOVER_TIMEOUT_S
-from ....protocol.flow import PATIENCE_S, PIECE_BYTES
-from ....protocol.ids import AgentId, ExecutorId, FrameworkId
-from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
-from ....protocol.messages.clients import QueryResult, TimeRequest
-from ....protocol.messages.containers import FileData
-from ....protocol.messages.hosts import InverseOffer
-from ....protocol.messages.values import ExecutorInfo, Offer, Status, Task
-from ....protocol.messages.values.tasks import DEFAULT_KILL_GRACE_MS
-from ....protocol.ownership import EVICTORS
-from ....protocol.resources.bundle import Resources
-from ....protocol.task_state import TERMINAL, Reason, TaskState
-from ....protocol.validation.hosts import MAX_CUT_OFFS
-from ...jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion
-from ..environment import BUILDING, image_hint
-from ..lane import MAX_WINDOW_CALLS, Reply
-from ..peers import Unfetched
-from ..values import Parcel, Poll, Question
-from . import wire
-from .content import CallContent
-from .kept import Dropped, KeptValues
-from .lane_tasks import LaneTasks
-from .module_store import ModulesSent, StoredModules
-from .outbox import OUTBOX
-from .output import show
-from .reads import MAX_READ_ATTEMPTS, READ, CallReads
-from .state import Borrower, Call, Returned, Submitter, Worker, is_forgotten, is_missing, never_arrived, why_lost
-from .waits import BACKLOG, POOLS, WAITS, CallWaits
-from .wire import FileNote, LaneAddress, begun_line
-from .workers import TICK_S, Dialer, Links, Received, Workers
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.actors.constraints import Constraint, first_unmet
+from mesos_actor.actors.framework import DEFAULT_REFUSE_S, executor_task
+from mesos_actor.features.calls.environment import BUILDING, image_hint
+from mesos_actor.features.calls.lane import MAX_WINDOW_CALLS, Reply
+from mesos_actor.features.calls.peers import Unfetched
+from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.shell.kept import Dropped, KeptValues
+from mesos_actor.features.calls.shell.lane_tasks import LaneTasks
+from mesos_actor.features.calls.shell.module_store import ModulesSent, StoredModules
+from mesos_actor.features.calls.shell.outbox import OUTBOX
+from mesos_actor.features.calls.shell.output import show
+from mesos_actor.features.calls.shell.reads import MAX_READ_ATTEMPTS, READ, CallReads
+from mesos_actor.features.calls.shell.state import (
+    Borrower,
+    Call,
+    Returned,
+    Submitter,
+    Worker,
+    is_forgotten,
+    is_missing,
+    never_arrived,
+    why_lost,
+)
+from mesos_actor.features.calls.shell.waits import BACKLOG, POOLS, WAITS, CallWaits
+from mesos_actor.features.calls.shell.wire import FileNote, LaneAddress, begun_line
+from mesos_actor.features.calls.shell.workers import TICK_S, Dialer, Links, Received, Workers
+from mesos_actor.features.calls.values import Parcel, Poll, Question
+from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
+from mesos_actor.protocol.flow import PATIENCE_S, PIECE_BYTES
+from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
+from mesos_actor.protocol.messages.clients import QueryResult, TimeRequest
+from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.hosts import InverseOffer
+from mesos_actor.protocol.messages.values import ExecutorInfo, Offer, Status, Task
+from mesos_actor.protocol.messages.values.tasks import DEFAULT_KILL_GRACE_MS
+from mesos_actor.protocol.ownership import EVICTORS
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from mesos_actor.protocol.validation.hosts import MAX_CUT_OFFS
 
 MAX_STARTS = 10
 """Maximum launches of a call that never starts. It then fails with the cluster's last error."""

@@ -23,19 +23,37 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from ....protocol.errors import LocalError
-from ....runtime.client_thread import ClientThread
-from ....runtime.logs import Log
-from ....runtime.loop_signals import ends_by_interrupt
-from ..values import Handle, Part
-from .content import CallContent
-from .framework import Broken, CallableFramework, Cancelled, Closing, Deferred, InputFailed, Submitted, Terminate
-from .outbox import own_boot_id
-from .pickling import snapshot_of, with_inputs
-from .results import InitializerFailed, WorkerLost, opened
-from .state import UNREAD, Call, Returned
-from .unpickling import map_file
-from .wire import ENDED, FAILURE, VALUE, FileNote, LaneAddress, channel_name, framed, read_framed
+from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.shell.framework import (
+    Broken,
+    CallableFramework,
+    Cancelled,
+    Closing,
+    Deferred,
+    InputFailed,
+    Submitted,
+    Terminate,
+)
+from mesos_actor.features.calls.shell.outbox import own_boot_id
+from mesos_actor.features.calls.shell.pickling import snapshot_of, with_inputs
+from mesos_actor.features.calls.shell.results import InitializerFailed, WorkerLost, opened
+from mesos_actor.features.calls.shell.state import UNREAD, Call, Returned
+from mesos_actor.features.calls.shell.unpickling import map_file
+from mesos_actor.features.calls.shell.wire import (
+    ENDED,
+    FAILURE,
+    VALUE,
+    FileNote,
+    LaneAddress,
+    channel_name,
+    framed,
+    read_framed,
+)
+from mesos_actor.features.calls.values import Handle, Part
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.runtime.client_thread import ClientThread
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.loop_signals import ends_by_interrupt
 
 MAX_LOCAL_CALL_BYTES = 32 << 10
 """Limit on a call that takes the channel. It fits into the socket's buffer, so `submit` never waits for the process."""
@@ -48,7 +66,7 @@ def result_file(address: LaneAddress, name: str, flags: int) -> Iterator[int]:
     """Open a file in the results directory of a worker on this host. Raises OSError if it is not visible here."""
     if address.boot_id != own_boot_id():
         raise FileNotFoundError(f"the worker at {address.endpoint} is on another host")
-    from ....isolation.inside import open_inside
+    from mesos_actor.isolation.inside import open_inside
 
     with contextlib.ExitStack() as descriptors:
         directory = os.open(address.results_path, os.O_PATH | os.O_DIRECTORY)

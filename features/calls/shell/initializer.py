@@ -12,10 +12,10 @@ from functools import partial
 from types import CodeType, FunctionType
 from typing import Any, BinaryIO
 
-from ..values import Manifest, Part
-from .results import InitializerFailed
-from .unpickling import unpickle
-from .wire import SCRIPT_MARK
+from mesos_actor.features.calls.shell.results import InitializerFailed
+from mesos_actor.features.calls.shell.unpickling import unpickle
+from mesos_actor.features.calls.shell.wire import SCRIPT_MARK
+from mesos_actor.features.calls.values import Manifest, Part
 
 
 class Initialized:

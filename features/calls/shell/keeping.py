@@ -12,13 +12,13 @@ from typing import Any
 
 import msgspec
 
-from ....protocol import environment
-from ....protocol.errors import InvalidInput
-from ..inbox import LOOK_AGAIN_S, no_space_text
-from ..values import MAX_PARTS, Block, Keeping, Part, size_of
-from . import wire
-from .pickling import pickled_in_parts
-from .store import HostStore
+from mesos_actor.features.calls.inbox import LOOK_AGAIN_S, no_space_text
+from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls.shell.pickling import pickled_in_parts
+from mesos_actor.features.calls.shell.store import HostStore
+from mesos_actor.features.calls.values import MAX_PARTS, Block, Keeping, Part, size_of
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.errors import InvalidInput
 
 MAX_INLINE_BYTES = 4 << 10
 """An encoding up to this size goes home with its handle, which saves a file."""

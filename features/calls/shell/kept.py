@@ -19,13 +19,24 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from ....actors.built_in_framework import BuiltInFramework
-from ....protocol.ids import AgentId
-from ..peers import Unfetched
-from ..values import MAX_VALUE_BYTES, Block, Handle, Holder, Manifest, Parcel, Part, Poll, Released, size_of
-from . import wire
-from .content import CallContent
-from .state import Call, Submitter, Worker
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.features.calls.peers import Unfetched
+from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.shell.state import Call, Submitter, Worker
+from mesos_actor.features.calls.values import (
+    MAX_VALUE_BYTES,
+    Block,
+    Handle,
+    Holder,
+    Manifest,
+    Parcel,
+    Part,
+    Poll,
+    Released,
+    size_of,
+)
+from mesos_actor.protocol.ids import AgentId
 
 LOOK_AHEAD = 16
 """So many waiting calls are compared for an offered host. The first of them is passed over at most as often."""

@@ -9,18 +9,18 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from ....actors.built_in_framework import BuiltInFramework
-from ....protocol.flow import PATIENCE_S
-from ....protocol.ids import TaskId
-from ....protocol.messages.containers import FileData
-from ....protocol.messages.values import Status
-from ....protocol.task_state import TaskState
-from ..lane import PIECE_BYTES, WINDOW_US, Reply, Request, Sender
-from .content import CallContent
-from .reads import MAX_READ_ATTEMPTS
-from .state import UNREAD, Borrower, Call, Returned, Submitter, Worker, is_missing
-from .wire import FAILURE, FILE, FORGET, RESULTS, channel_name, result_name
-from .workers import TICK_S, Links
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.features.calls.lane import PIECE_BYTES, WINDOW_US, Reply, Request, Sender
+from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.shell.reads import MAX_READ_ATTEMPTS
+from mesos_actor.features.calls.shell.state import UNREAD, Borrower, Call, Returned, Submitter, Worker, is_missing
+from mesos_actor.features.calls.shell.wire import FAILURE, FILE, FORGET, RESULTS, channel_name, result_name
+from mesos_actor.features.calls.shell.workers import TICK_S, Links
+from mesos_actor.protocol.flow import PATIENCE_S
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import TaskState
 
 LANE_TASK = "calls."
 """Prefix of a lane task's id. The task id is also the id of the requests that read its journal."""

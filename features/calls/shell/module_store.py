@@ -14,10 +14,10 @@ from collections.abc import Callable
 from io import BufferedRandom
 from typing import NamedTuple
 
-from ....actors.framework import Framework
-from ....protocol.errors import InvalidInput, LocalError, MesosActorError, Unavailable
-from ....protocol.validation.workdirs import WorkdirName
-from ....runtime.connection import Connection
+from mesos_actor.actors.framework import Framework
+from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, Unavailable
+from mesos_actor.protocol.validation.workdirs import WorkdirName
+from mesos_actor.runtime.connection import Connection
 
 RENEW_S = 600.0
 """The masters keep a workdir that no job names for half an hour after it was last sent. So a program that still needs
@@ -37,7 +37,7 @@ class _Archive(NamedTuple):
 
 def store_modules(cluster: Connection, role: str, archive: bytes) -> str:
     """Send the archive unless the masters have it, and return its workdir's name. Raises InvalidInput, Unavailable."""
-    from ...results.shell.sending import send_folder  # many programs have no modules of their own
+    from mesos_actor.features.results.shell.sending import send_folder  # many programs have no modules of their own
 
     try:
         return send_folder(cluster, role, _Archive(archive))

@@ -15,8 +15,8 @@ from functools import cache
 from pathlib import Path
 from types import ModuleType
 
-from ....protocol.errors import InvalidInput
-from ..lane import digest_of
+from mesos_actor.features.calls.lane import digest_of
+from mesos_actor.protocol.errors import InvalidInput
 
 MAX_MODULES_BYTES = 16 << 20
 """Limit on the total source size. Larger projects should be installed on the agents."""

@@ -12,8 +12,8 @@ from functools import cache
 from typing import BinaryIO
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
-from ....protocol.flow import PIECE_BYTES
-from ..values import (
+from mesos_actor.features.calls.shell.unpickling import HUGE_BYTES, allocate, has_ample_space, map_file
+from mesos_actor.features.calls.values import (
     DIGEST_BYTES,
     DIRECT_BYTES,
     Answer,
@@ -27,7 +27,7 @@ from ..values import (
     Released,
     Written,
 )
-from .unpickling import HUGE_BYTES, allocate, has_ample_space, map_file
+from mesos_actor.protocol.flow import PIECE_BYTES
 
 SAMPLES = 64
 COMPARED_BYTES = 64 << 10
@@ -43,7 +43,7 @@ def own_boot_id() -> str:
     """Return this host's boot id; empty on another system than Linux, where no worker runs."""
     if not hasattr(os, "O_PATH"):
         return ""
-    from ....isolation.launcher.process_tree import boot_id
+    from mesos_actor.isolation.launcher.process_tree import boot_id
 
     return boot_id()
 
@@ -122,7 +122,7 @@ def _snapshot_in_file(data: bytes | memoryview) -> tuple[BinaryIO, memoryview] |
     if isinstance(data, bytes) or len(data) < HUGE_BYTES:
         return None
 
-    from .caches import cache_directory  # only Linux has what it imports
+    from mesos_actor.features.calls.shell.caches import cache_directory  # only Linux has what it imports
 
     with contextlib.suppress(OSError), contextlib.ExitStack() as on_error:
         directory = cache_directory("values")

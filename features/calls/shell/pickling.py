@@ -17,8 +17,15 @@ from typing import Any, NamedTuple, TypeVar
 
 import cloudpickle
 
-from ....actors.callback_names import names_in
-from ..values import (
+from mesos_actor.actors.callback_names import names_in
+from mesos_actor.features.calls.shell.arrays import reduce_array
+from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.shell.handles import ClusterHandle
+from mesos_actor.features.calls.shell.modules import OwnModules
+from mesos_actor.features.calls.shell.outbox import OUTBOX
+from mesos_actor.features.calls.shell.unpickling import resolve_call, resolve_handle, resolve_input
+from mesos_actor.features.calls.shell.wire import SCALARS, SCRIPT_MARK
+from mesos_actor.features.calls.values import (
     INLINE_BYTES,
     MIN_BUFFER_BYTES,
     PART_BYTES,
@@ -30,13 +37,6 @@ from ..values import (
     Parcel,
     check_size,
 )
-from .arrays import reduce_array
-from .content import CallContent
-from .handles import ClusterHandle
-from .modules import OwnModules
-from .outbox import OUTBOX
-from .unpickling import resolve_call, resolve_handle, resolve_input
-from .wire import SCALARS, SCRIPT_MARK
 
 # -- whether a function would still be pickled as before, at a fraction of the cost of pickling it ---------------------
 

@@ -13,9 +13,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from ....isolation.confinement.syscalls import sync_file_system
-from ....isolation.launcher.process_tree import boot_id
-from .eviction import UV_CACHE, locked, remove_uv_cache
+from mesos_actor.features.calls.shell.eviction import UV_CACHE, locked, remove_uv_cache
+from mesos_actor.isolation.confinement.syscalls import sync_file_system
+from mesos_actor.isolation.launcher.process_tree import boot_id
 
 
 @contextlib.contextmanager

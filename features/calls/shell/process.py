@@ -25,16 +25,24 @@ from typing import Any, BinaryIO
 import cloudpickle
 import msgspec
 
-from ..lane import STARTED, Payload, entry_end
-from ..values import Manifest
-from . import wire
-from .bootstrap import add_user_folders
-from .handles import UNFINISHED
-from .initializer import Initialized
-from .output import print_by_line
-from .results import raised, returned, short_result
-from .unpickling import map_part, unpickle
-from .wire import CallData, WorkerSettings, begun_line, channel_name, framed, read_framed, result_name
+from mesos_actor.features.calls.lane import STARTED, Payload, entry_end
+from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls.shell.bootstrap import add_user_folders
+from mesos_actor.features.calls.shell.handles import UNFINISHED
+from mesos_actor.features.calls.shell.initializer import Initialized
+from mesos_actor.features.calls.shell.output import print_by_line
+from mesos_actor.features.calls.shell.results import raised, returned, short_result
+from mesos_actor.features.calls.shell.unpickling import map_part, unpickle
+from mesos_actor.features.calls.shell.wire import (
+    CallData,
+    WorkerSettings,
+    begun_line,
+    channel_name,
+    framed,
+    read_framed,
+    result_name,
+)
+from mesos_actor.features.calls.values import Manifest
 
 _CALLS = msgspec.msgpack.Decoder(CallData)
 _BATCHES = msgspec.msgpack.Decoder(list[Payload])
@@ -64,7 +72,7 @@ def _outcome(call: CallData, arguments: bytes, path: str, settings: WorkerSettin
             args, kwargs = pickle.loads(arguments)  # noqa: S301 - the submitter's, like the function
         value = function(*args, **kwargs)
         if call.keeping is not None:
-            from .keeping import keep
+            from mesos_actor.features.calls.shell.keeping import keep
 
             return keep(value, call.keeping, Path(path).parents[1]), ""
         return short_result(value, settings) or returned(value, Path(path), settings), ""

@@ -11,19 +11,19 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from ....actors.executor import Executor
-from ....actors.executor_class import ExecutorClass
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import ExecutorId
-from ....protocol.messages.values import Command, ContainerSpec, ExecutorInfo, Uri
-from ....protocol.resources.bundle import Resources
-from ....runtime.connection import Connection
-from ..environment import CLASS_FILE, with_modules
-from .caches import VERSION
-from .environments import describe_environment
-from .module_store import store_modules
-from .modules import OwnModules
-from .pickling import CallPickler
+from mesos_actor.actors.executor import Executor
+from mesos_actor.actors.executor_class import ExecutorClass
+from mesos_actor.features.calls.environment import CLASS_FILE, with_modules
+from mesos_actor.features.calls.shell.caches import VERSION
+from mesos_actor.features.calls.shell.environments import describe_environment
+from mesos_actor.features.calls.shell.module_store import store_modules
+from mesos_actor.features.calls.shell.modules import OwnModules
+from mesos_actor.features.calls.shell.pickling import CallPickler
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import ExecutorId
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, ExecutorInfo, Uri
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.runtime.connection import Connection
 
 WORKER_MODULE = "mesos_actor.executor_worker"
 DEFAULT_RESOURCES = Resources.of(mem=64)

@@ -8,11 +8,11 @@ from collections.abc import Callable, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from ....actors.built_in_framework import BuiltInFramework
-from ....protocol.flow import Download, Flows
-from ....protocol.messages.containers import FileData
-from ....protocol.messages.values import Status
-from .wire import FORGET, FileNote
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.features.calls.shell.wire import FORGET, FileNote
+from mesos_actor.protocol.flow import Download, Flows
+from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.values import Status
 
 MAX_READS = 8
 """Result files read at the same time; further ones wait."""

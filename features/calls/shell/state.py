@@ -7,13 +7,13 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from ....protocol.ids import AgentId
-from ....protocol.messages.containers import FileData
-from ....protocol.messages.values import ExecutorInfo, Status
-from ....protocol.task_state import Reason, TaskState
-from ..values import Part
-from .content import CallContent
-from .wire import ENDED, FileNote, LaneAddress
+from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.shell.wire import ENDED, FileNote, LaneAddress
+from mesos_actor.features.calls.values import Part
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.values import ExecutorInfo, Status
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 
 class Call(msgspec.Struct, eq=False):

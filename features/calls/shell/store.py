@@ -21,12 +21,12 @@ import time
 from pathlib import Path
 from typing import Any
 
-from ....protocol import environment
-from ..values import Manifest, Part, Place, size_of
-from .caches import cache_directory
-from .eviction import remove_links, sweep_values
-from .outbox import own_boot_id, unfinished_name
-from .unpickling import map_part, unpickle
+from mesos_actor.features.calls.shell.caches import cache_directory
+from mesos_actor.features.calls.shell.eviction import remove_links, sweep_values
+from mesos_actor.features.calls.shell.outbox import own_boot_id, unfinished_name
+from mesos_actor.features.calls.shell.unpickling import map_part, unpickle
+from mesos_actor.features.calls.values import Manifest, Part, Place, size_of
+from mesos_actor.protocol import environment
 
 STALLED_S = 30.0
 """A part whose file has not changed for this long is fetched by the next worker that needs the part."""

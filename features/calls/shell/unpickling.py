@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from ..values import Manifest, Part
+from mesos_actor.features.calls.values import Manifest, Part
 
 HUGE_BYTES = 4 << 20
 """From this size on, `allocate` pays."""

@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Sequence
 
-from ....actors.built_in_framework import BuiltInFramework
-from ....actors.constraints import Constraint, with_constraints
-from ....protocol.ids import Role, id_number
-from ....protocol.messages.clients import Needs, QueryResult
-from ....protocol.messages.values import Demand
-from ....protocol.resources.bundle import Resources
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.actors.constraints import Constraint, with_constraints
+from mesos_actor.protocol.ids import Role, id_number
+from mesos_actor.protocol.messages.clients import Needs, QueryResult
+from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.resources.bundle import Resources
 
 WAITS = "waits"
 """Name of the timer and of the query to the master."""

@@ -26,30 +26,45 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ....actors.executor import Executor
-from ....isolation.launcher.process_tree import boot_id
-from ....isolation.memory_use import read_process_memory
-from ....isolation.portable_calls import pidfd_open
-from ....protocol.errors import LocalError
-from ....protocol.ids import Address, TaskId
-from ....protocol.messages.values import Statistics, Task
-from ....protocol.task_state import TaskState
-from ....runtime.credentials import secrets_with_key
-from ....runtime.session import run_executor
-from ....transport.lane import MAX_READER_FRAMES, LaneDialer, ReadableLaneListener
-from ....transport.routing.routes import Routes
-from ..inbox import Inbox, Source
-from ..lane import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, OVERDUE_S, Payload, Receiver, Reply, Request
-from ..peers import PeerFrame, Peers, Unfetched
-from ..values import Answer, Manifest, Question, Read
-from . import wire
-from .bootstrap import problems
-from .output import OutputTail
-from .process import Setup
-from .results import raised
-from .store import HostStore
-from .unpacking import unpack_modules
-from .wire import CallData, LaneAddress, WorkerSettings, begun_line, channel_name, framed
+from mesos_actor.actors.executor import Executor
+from mesos_actor.features.calls.inbox import Inbox, Source
+from mesos_actor.features.calls.lane import (
+    MAX_FRAME_BYTES,
+    MAX_WINDOW_CALLS,
+    OVERDUE_S,
+    Payload,
+    Receiver,
+    Reply,
+    Request,
+)
+from mesos_actor.features.calls.peers import PeerFrame, Peers, Unfetched
+from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls.shell.bootstrap import problems
+from mesos_actor.features.calls.shell.output import OutputTail
+from mesos_actor.features.calls.shell.process import Setup
+from mesos_actor.features.calls.shell.results import raised
+from mesos_actor.features.calls.shell.store import HostStore
+from mesos_actor.features.calls.shell.unpacking import unpack_modules
+from mesos_actor.features.calls.shell.wire import (
+    CallData,
+    LaneAddress,
+    WorkerSettings,
+    begun_line,
+    channel_name,
+    framed,
+)
+from mesos_actor.features.calls.values import Answer, Manifest, Question, Read
+from mesos_actor.isolation.launcher.process_tree import boot_id
+from mesos_actor.isolation.memory_use import read_process_memory
+from mesos_actor.isolation.portable_calls import pidfd_open
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import Address, TaskId
+from mesos_actor.protocol.messages.values import Statistics, Task
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.runtime.credentials import secrets_with_key
+from mesos_actor.runtime.session import run_executor
+from mesos_actor.transport.lane import MAX_READER_FRAMES, LaneDialer, ReadableLaneListener
+from mesos_actor.transport.routing.routes import Routes
 
 _ANSWERS = msgspec.msgpack.Decoder(Answer)
 _READS = msgspec.msgpack.Decoder(Read)

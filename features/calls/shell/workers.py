@@ -14,16 +14,16 @@ from typing import NamedTuple, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from ....actors.framework import Framework
-from ....protocol.errors import LocalError
-from ....protocol.ids import AgentId, ExecutorId
-from ....protocol.messages.values import ExecutorInfo, Offer, Status
-from ....protocol.resources.bundle import Resources
-from ..environment import with_modules
-from ..lane import Request
-from ..values import size_of
-from .state import Call, Worker, is_leaving
-from .wire import ADDRESS, RELAYED, RETIRE, LaneAddress
+from mesos_actor.actors.framework import Framework
+from mesos_actor.features.calls.environment import with_modules
+from mesos_actor.features.calls.lane import Request
+from mesos_actor.features.calls.shell.state import Call, Worker, is_leaving
+from mesos_actor.features.calls.shell.wire import ADDRESS, RELAYED, RETIRE, LaneAddress
+from mesos_actor.features.calls.values import size_of
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import AgentId, ExecutorId
+from mesos_actor.protocol.messages.values import ExecutorInfo, Offer, Status
+from mesos_actor.protocol.resources.bundle import Resources
 
 TICK_S = 0.5
 """The unit of the lane's timeouts. They count ticks, so a client that was suspended does not see them all expire."""

@@ -9,18 +9,18 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, TypeVar
 
-from ....protocol.errors import InvalidInput, NotFound
-from ....protocol.ids import FrameworkId, TaskId
-from ....protocol.messages.clients import KillByOperator
-from ....protocol.messages.scheduler import Teardown
-from ....protocol.task_state import TaskState
-from ....runtime.agent_client import read_task, send_signal
-from ....runtime.client import Client, new_id
-from ....runtime.client_thread import promise
-from ....runtime.connection import Connection
-from ....runtime.credentials import Masters, credentials
-from ...job_client.shell.programs import TIMEOUT_S
-from ..results import CommandState
+from mesos_actor.features.commands.results import CommandState
+from mesos_actor.features.job_client.shell.programs import TIMEOUT_S
+from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.ids import FrameworkId, TaskId
+from mesos_actor.protocol.messages.clients import KillByOperator
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.runtime.agent_client import read_task, send_signal
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.client_thread import promise
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.credentials import Masters, credentials
 
 _STATES = {
     TaskState.STAGING: CommandState.STARTING,

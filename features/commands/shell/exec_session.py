@@ -19,9 +19,9 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from ....protocol.errors import MesosActorError, Unavailable
-from ....protocol.ids import Address
-from ....protocol.messages.exec_sessions import (
+from mesos_actor.protocol.errors import MesosActorError, Unavailable
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.exec_sessions import (
     BATCH_BYTES,
     CHUNK_BYTES,
     MAX_READS,
@@ -34,9 +34,9 @@ from ....protocol.messages.exec_sessions import (
     Window,
     WriteExec,
 )
-from ....runtime.agent_client import result_of
-from ....runtime.client import Client, new_id
-from ....runtime.pipeline import Pipeline
+from mesos_actor.runtime.agent_client import result_of
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.pipeline import Pipeline
 
 T = TypeVar("T")
 Request = StartExec | AttachContainer | ReadExec | WriteExec | ControlExec

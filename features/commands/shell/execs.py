@@ -14,16 +14,23 @@ from concurrent.futures import Future
 from subprocess import CompletedProcess, TimeoutExpired
 from typing import NamedTuple, NoReturn
 
-from ....protocol.backoff import Backoff
-from ....protocol.errors import LocalError, MesosActorError, Unavailable
-from ....protocol.ids import Address, ContainerId
-from ....protocol.messages.exec_sessions import ControlExec, ExecResult, StartExec
-from ....protocol.messages.values import Command
-from ....runtime.agent_client import AgentRefused, agent_of, read_task
-from ....runtime.client import BUSY_LIMIT_S, FIRST_BUSY_PAUSE_S, MAX_BUSY_PAUSE_S, Client, new_id
-from ....runtime.connection import Connection
-from ..results import CommandLocation
-from .exec_session import REPEAT_S, SILENCE_S, SessionStreams, ask_until_answered, run_beside, shell_status
+from mesos_actor.features.commands.results import CommandLocation
+from mesos_actor.features.commands.shell.exec_session import (
+    REPEAT_S,
+    SILENCE_S,
+    SessionStreams,
+    ask_until_answered,
+    run_beside,
+    shell_status,
+)
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.errors import LocalError, MesosActorError, Unavailable
+from mesos_actor.protocol.ids import Address, ContainerId
+from mesos_actor.protocol.messages.exec_sessions import ControlExec, ExecResult, StartExec
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.runtime.agent_client import AgentRefused, agent_of, read_task
+from mesos_actor.runtime.client import BUSY_LIMIT_S, FIRST_BUSY_PAUSE_S, MAX_BUSY_PAUSE_S, Client, new_id
+from mesos_actor.runtime.connection import Connection
 
 FAILOVER_S = 60.0
 """How long the search for a task waits for a new leader, and then for that leader to hear of the task."""

@@ -15,19 +15,19 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ....protocol.errors import MesosActorError, Unavailable
-from ....protocol.messages.exec_sessions import BATCH_BYTES, ControlExec, ExecResult, StartForward
-from ....protocol.messages.scheduler import Refused
-from ....protocol.messages.values import NamedPort
-from ....protocol.task_state import TaskState
-from ....runtime.agent_client import agent_of, read_task, result_of
-from ....runtime.client import Client, new_id
-from ....runtime.multiplexer import MAX_CONNECTIONS, Multiplexer
-from ...gateway.shell.port_sharing.accepted import until_readable
-from .exec_session import REPEAT_S, SessionStreams, ask_until_answered, run_beside
+from mesos_actor.features.commands.shell.exec_session import REPEAT_S, SessionStreams, ask_until_answered, run_beside
+from mesos_actor.features.gateway.shell.port_sharing.accepted import until_readable
+from mesos_actor.protocol.errors import MesosActorError, Unavailable
+from mesos_actor.protocol.messages.exec_sessions import BATCH_BYTES, ControlExec, ExecResult, StartForward
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.messages.values import NamedPort
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.runtime.agent_client import agent_of, read_task, result_of
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.multiplexer import MAX_CONNECTIONS, Multiplexer
 
 if TYPE_CHECKING:
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 WINDOW_BYTES = 8 * BATCH_BYTES
 """What is buffered for a connection whose program does not read, so that it stops no other connection."""

@@ -11,20 +11,20 @@ from functools import partial
 from subprocess import CompletedProcess
 from typing import Any
 
-from ....actors.file_cursor import FileCursor
-from ....protocol.errors import InvalidInput, NotFound, Unavailable
-from ....protocol.messages.containers import STREAMS
-from ....protocol.messages.values import Command
-from ....runtime.agent_client import check_path
-from ....runtime.client_thread import promise
-from ...jobs.specs.fields import check_text
-from ...jobs.specs.jobs import TaskSpec
-from ..reads import OutputCursor
-from ..results import CommandFailed, CommandLocation, CommandResult, CommandState
-from ..runs import Attempt, Chunk, CommandRun
-from ..scheduler import Kill, Read, Signal
-from .execs import ExecCall, Execs
-from .scheduler_thread import SchedulerThread
+from mesos_actor.actors.file_cursor import FileCursor
+from mesos_actor.features.commands.reads import OutputCursor
+from mesos_actor.features.commands.results import CommandFailed, CommandLocation, CommandResult, CommandState
+from mesos_actor.features.commands.runs import Attempt, Chunk, CommandRun
+from mesos_actor.features.commands.scheduler import Kill, Read, Signal
+from mesos_actor.features.commands.shell.execs import ExecCall, Execs
+from mesos_actor.features.commands.shell.scheduler_thread import SchedulerThread
+from mesos_actor.features.jobs.specs.fields import check_text
+from mesos_actor.features.jobs.specs.jobs import TaskSpec
+from mesos_actor.protocol.errors import InvalidInput, NotFound, Unavailable
+from mesos_actor.protocol.messages.containers import STREAMS
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.runtime.agent_client import check_path
+from mesos_actor.runtime.client_thread import promise
 
 MAX_PATH_CHARS = 1_000
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Literal
 
-from ....protocol.errors import MesosActorError
-from ....protocol.ids import host_of
-from ....runtime.connection import Connection
-from ....runtime.logs import Log
-from ....transport.routing.own_host import is_ip, is_own
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.ids import host_of
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.logs import Log
+from mesos_actor.transport.routing.own_host import is_ip, is_own
 
 if TYPE_CHECKING:
-    from ....protocol.rows.hosts import HostRow
-    from ....protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 
 Listening = Literal["program", "jobs", "both"]

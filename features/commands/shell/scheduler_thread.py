@@ -9,16 +9,16 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import TypeVar
 
-from ....actors.callback_names import provide
-from ....actors.framework_parts.absence import leaving_text
-from ....protocol.errors import LocalError
-from ....protocol.ids import FrameworkId
-from ....runtime.client_thread import ClientThread, promise
-from ....runtime.logs import Log
-from ....runtime.loop_signals import ends_by_interrupt
-from ..results import CommandResult, CommandState
-from ..runs import CommandRun
-from ..scheduler import Close, CommandScheduler, Detach, Request
+from mesos_actor.actors.callback_names import provide
+from mesos_actor.actors.framework_parts.absence import leaving_text
+from mesos_actor.features.commands.results import CommandResult, CommandState
+from mesos_actor.features.commands.runs import CommandRun
+from mesos_actor.features.commands.scheduler import Close, CommandScheduler, Detach, Request
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.runtime.client_thread import ClientThread, promise
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.loop_signals import ends_by_interrupt
 
 MAX_JOBS = 100_000
 """Limit on the unfinished jobs of one `Commands`."""

@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ....protocol.curves import Curve
-from ....protocol.errors import MesosActorError
-from ....protocol.messages.containers import CURVE
-from ....protocol.task_state import TERMINAL
-from ....runtime.agent_client import SandboxClient
-from ....runtime.client import Client
+from mesos_actor.protocol.curves import Curve
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.messages.containers import CURVE
+from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.runtime.agent_client import SandboxClient
+from mesos_actor.runtime.client import Client
 
 if TYPE_CHECKING:
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 READ_S = 2.0
 MAX_BYTES = 64 << 10

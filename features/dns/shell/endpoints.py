@@ -10,9 +10,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from msgspec.structs import replace
 
-from ....actors.endpoint_list import Endpoint, EndpointList
-from ....protocol.errors import MesosActorError, NotFound, Unavailable
-from ....runtime.client import Client
+from mesos_actor.actors.endpoint_list import Endpoint, EndpointList
+from mesos_actor.protocol.errors import MesosActorError, NotFound, Unavailable
+from mesos_actor.runtime.client import Client
 
 POLL_S = 0.2
 POLL_PER_ENDPOINT_S = 0.000_2

@@ -21,8 +21,8 @@ import dns.rrset
 from dns.rdataclass import IN
 from dns.rdatatype import AAAA, SOA, SRV, A
 
-from ....actors.endpoint_list import Endpoint, EndpointList
-from ....protocol.errors import ConfigError, InvalidInput, Unavailable
+from mesos_actor.actors.endpoint_list import Endpoint, EndpointList
+from mesos_actor.protocol.errors import ConfigError, InvalidInput, Unavailable
 
 MIN_UDP_BYTES = 512
 MAX_UDP_BYTES = 8_192

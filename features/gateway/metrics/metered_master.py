@@ -6,21 +6,21 @@ from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from itertools import islice
 
-from ....actors.actor import SECOND_US, Context
-from ....actors.inspection.demand import demand_series
-from ....actors.leader_state.master_process import MasterProcess
-from ....actors.leader_state.registry_client import MAX_SAMPLES
-from ....actors.leader_term import LeaderTerm
-from ....actors.master import Master
-from ....actors.master_parts.term_metrics import FrameworkCounts, Meter, timer_metrics
-from ....actors.metrics.series import Histogram, Metrics, series
-from ....actors.problems.listing import problems
-from ....actors.problems.problem import Problem
-from ....actors.scheduling import SchedulerCore
-from ....actors.settings import MasterSettings
-from ....protocol.ids import Address, Node
-from ....protocol.messages.base import Message
-from .traffic import OFFER_OUTCOMES, Traffic
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.inspection.demand import demand_series
+from mesos_actor.actors.leader_state.master_process import MasterProcess
+from mesos_actor.actors.leader_state.registry_client import MAX_SAMPLES
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master import Master
+from mesos_actor.actors.master_parts.term_metrics import FrameworkCounts, Meter, timer_metrics
+from mesos_actor.actors.metrics.series import Histogram, Metrics, series
+from mesos_actor.actors.problems.listing import problems
+from mesos_actor.actors.problems.problem import Problem
+from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.features.gateway.metrics.traffic import OFFER_OUTCOMES, Traffic
+from mesos_actor.protocol.ids import Address, Node
+from mesos_actor.protocol.messages.base import Message
 
 ALLOCATE_TIMER = "allocate"
 MAX_PROBLEMS = 100

@@ -9,15 +9,15 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import get_args
 
-from ....actors.actor import Effect, Send
-from ....actors.leader_state.entries import FrameworkEntry
-from ....actors.leader_state.term_tables import TermTables
-from ....protocol.ids import Address, FrameworkId
-from ....protocol.messages import scheduler
-from ....protocol.messages.base import Message
-from ....protocol.messages.hosts import AnswerInverseOffer
-from ....protocol.messages.operations import AcknowledgeOperation, OperationUpdate, ReconcileOperations
-from ....protocol.resources.operations import Kind
+from mesos_actor.actors.actor import Effect, Send
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.term_tables import TermTables
+from mesos_actor.protocol.ids import Address, FrameworkId
+from mesos_actor.protocol.messages import scheduler
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.hosts import AnswerInverseOffer
+from mesos_actor.protocol.messages.operations import AcknowledgeOperation, OperationUpdate, ReconcileOperations
+from mesos_actor.protocol.resources.operations import Kind
 
 CALLS: dict[type[Message], str] = {
     scheduler.Accept: "calls/accept",

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ....actors.actor import SECOND_US, Actor, Context, anybody, handles
-from ....actors.composition import Composition, timer
-from ....actors.leader_search import LeaderSearch
-from ....protocol.backoff import Repeats
-from ....protocol.ids import Address, Node, node_of
-from ....protocol.messages.base import Message
-from ....protocol.messages.http import HttpRequest
-from ....protocol.messages.scheduler import Refused
-from ....protocol.messages.watching import Changes
-from ....protocol.senders import Sender
-from ..answers import answer
-from ..routes import Handler, Route
-from .mirror import Event, Mirror
-from .read_barrier import ReadBarrier
+from mesos_actor.actors.actor import SECOND_US, Actor, Context, anybody, handles
+from mesos_actor.actors.composition import Composition, timer
+from mesos_actor.actors.leader_search import LeaderSearch
+from mesos_actor.features.gateway.answers import answer
+from mesos_actor.features.gateway.mirroring.mirror import Event, Mirror
+from mesos_actor.features.gateway.mirroring.read_barrier import ReadBarrier
+from mesos_actor.features.gateway.routes import Handler, Route
+from mesos_actor.protocol.backoff import Repeats
+from mesos_actor.protocol.ids import Address, Node, node_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.messages.watching import Changes
+from mesos_actor.protocol.senders import Sender
 
 ASK_AGAIN_US = 10 * SECOND_US
 """After this much silence the Watch is repeated; a live leader answers a repeat immediately."""

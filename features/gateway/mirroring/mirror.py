@@ -13,12 +13,12 @@ from copy import copy
 import msgspec
 from msgspec.structs import replace
 
-from ....actors.access.visibility import restricted_agent
-from ....protocol.access import Access
-from ....protocol.ids import OperationId
-from ....protocol.messages.access import HttpSecret
-from ....protocol.messages.watching import AgentRow, Changes, FrameworkRow, TaskRow, Watch
-from .mirrored_state import MirroredAgent, MirroredState
+from mesos_actor.actors.access.visibility import restricted_agent
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredState
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.access import HttpSecret
+from mesos_actor.protocol.messages.watching import AgentRow, Changes, FrameworkRow, TaskRow, Watch
 
 # -- events, named as in Mesos' `master::Event` ------------------------------------------------------------------------
 

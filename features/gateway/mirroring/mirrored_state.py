@@ -12,10 +12,10 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from ....protocol.access import Access
-from ....protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
-from ....protocol.messages.quotas import Quota
-from ....protocol.messages.watching import (
+from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
+from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.messages.watching import (
     AgentRow,
     ExecutorRow,
     FrameworkRow,
@@ -25,8 +25,8 @@ from ....protocol.messages.watching import (
     TaskRow,
     UsageRow,
 )
-from ....protocol.resources.bundle import Resources, total
-from ....protocol.task_state import TERMINAL, TaskState
+from mesos_actor.protocol.resources.bundle import Resources, total
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
 ExecutorKey = tuple[AgentId, FrameworkId, ExecutorId]
 

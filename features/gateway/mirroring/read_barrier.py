@@ -11,9 +11,9 @@ from collections.abc import Iterator
 
 import msgspec
 
-from ....actors.actor import SECOND_US
-from ....protocol.messages.http import HttpRequest
-from ....protocol.messages.watching import Changes
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.messages.watching import Changes
 
 MAX_WAIT_US = 5 * SECOND_US
 MAX_BYTES_PER_PRINCIPAL = 64 << 20

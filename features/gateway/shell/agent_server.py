@@ -8,20 +8,20 @@ import hmac
 import socket
 from collections.abc import Callable, Mapping
 
-from ....protocol.errors import ConfigError
-from ....protocol.ids import Address, ContainerId, Principal, local
-from ....protocol.messages.base import Message
-from ....protocol.messages.http import AbortResponse, AwaitDrain, HttpDrained, HttpResponse, ResumeBody
-from ....protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL
-from ....protocol.ports import Outlet
-from ....protocol.senders import Sender, may_send
-from ....transport.security import Keys
-from .fair_queue import FairQueue
-from .http_connection import HttpConnection
-from .http_exchange import Exchange
-from .http_server import Authenticate, HttpServer
-from .socket_holders import SocketHolders
-from .tls import NEEDS_TLS_TEXT, FirstBytes, Tls
+from mesos_actor.features.gateway.shell.fair_queue import FairQueue
+from mesos_actor.features.gateway.shell.http_connection import HttpConnection
+from mesos_actor.features.gateway.shell.http_exchange import Exchange
+from mesos_actor.features.gateway.shell.http_server import Authenticate, HttpServer
+from mesos_actor.features.gateway.shell.socket_holders import SocketHolders
+from mesos_actor.features.gateway.shell.tls import NEEDS_TLS_TEXT, FirstBytes, Tls
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import AbortResponse, AwaitDrain, HttpDrained, HttpResponse, ResumeBody
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.transport.security import Keys
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((AwaitDrain, ResumeBody, AbortResponse), Sender.PORT)
 NATIVE_REGISTRATION = b"/mesos.internal.RegisterExecutorMessage "

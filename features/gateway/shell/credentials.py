@@ -18,14 +18,14 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ....protocol.errors import ConfigError, SecurityError
-from ....protocol.ids import Principal
-from ....protocol.keys import NAME_ADVICE, is_http_user, secret_digest
-from ....protocol.messages.access import HttpSecret
-from ....transport.security import ANONYMOUS
+from mesos_actor.protocol.errors import ConfigError, SecurityError
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.keys import NAME_ADVICE, is_http_user, secret_digest
+from mesos_actor.protocol.messages.access import HttpSecret
+from mesos_actor.transport.security import ANONYMOUS
 
 if TYPE_CHECKING:
-    from .http_connection import HttpConnection
+    from mesos_actor.features.gateway.shell.http_connection import HttpConnection
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 

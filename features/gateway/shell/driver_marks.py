@@ -12,10 +12,10 @@ import socket
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
-from ....protocol.validation.network import MARKS
+from mesos_actor.protocol.validation.network import MARKS
 
 if TYPE_CHECKING:  # the master imports this module too, and needs no HTTP parser
-    from .http_connection import HttpConnection
+    from mesos_actor.features.gateway.shell.http_connection import HttpConnection
 
 MAX_DRIVERS = 4_096
 """The drivers that are remembered. The connection to one follows its request at once."""

@@ -10,8 +10,8 @@ import asyncio
 import time
 from collections.abc import Callable
 
-from ....protocol.ids import Principal
-from .cpu_time import work_ns
+from mesos_actor.features.gateway.shell.cpu_time import work_ns
+from mesos_actor.protocol.ids import Principal
 
 QUANTUM_S = 0.005
 """A request that takes more CPU time is expensive."""

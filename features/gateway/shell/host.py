@@ -7,11 +7,11 @@ from collections.abc import Callable
 
 import psutil
 
-from ....protocol.ids import Address, Principal
-from ....protocol.messages.base import Message
-from ....protocol.messages.http import HostLoad, MeasureHost
-from ....protocol.ports import BasePort
-from ....protocol.senders import Sender, may_send
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import HostLoad, MeasureHost
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: dict[type[Message], Sender] = {MeasureHost: Sender.PORT}
 

@@ -21,9 +21,9 @@ from typing import Protocol, cast
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
-from ....protocol.validation.network import unmapped
-from .origins import Origin, origin_of
-from .paced_input import READ_BYTES, InputTurns, PacedInput
+from mesos_actor.features.gateway.shell.origins import Origin, origin_of
+from mesos_actor.features.gateway.shell.paced_input import READ_BYTES, InputTurns, PacedInput
+from mesos_actor.protocol.validation.network import unmapped
 
 MAX_HEADER_BYTES = 64 << 10
 """Limit on the URL and headers of one request."""

@@ -16,11 +16,11 @@ from urllib.parse import unquote
 
 from aiohttp import HttpVersion11, web
 
-from ....protocol.ids import Principal
-from ....protocol.messages.http import HttpChunks, HttpResponse
-from .cpu_time import work_ns
-from .fair_queue import FairQueue
-from .http_connection import MAX_HEADER_BYTES, SERVER_NAME, HttpConnection
+from mesos_actor.features.gateway.shell.cpu_time import work_ns
+from mesos_actor.features.gateway.shell.fair_queue import FairQueue
+from mesos_actor.features.gateway.shell.http_connection import MAX_HEADER_BYTES, SERVER_NAME, HttpConnection
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.http import HttpChunks, HttpResponse
 
 MAX_BODY_BYTES = 16 << 20
 """Limit on one request body, after decompression. The body of an unauthenticated request is discarded."""

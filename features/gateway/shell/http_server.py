@@ -13,23 +13,23 @@ from typing import Any
 
 from aiohttp import web
 
-from ....protocol.errors import ConfigError
-from ....protocol.ids import Address, Principal, local
-from ....protocol.messages.base import Message
-from ....protocol.messages.http import HttpBody, HttpChunks, HttpGone, HttpRequest, HttpResponse
-from ....protocol.ownership import EXECUTOR_PRINCIPAL
-from ....protocol.ports import Outlet
-from ....protocol.senders import Sender, may_send
-from ....transport.settings import TransportSettings
-from ....transport.zmq_sockets import limit_unsent
-from .cpu_time import exclude_collections
-from .driver_marks import save_first_packets
-from .fair_queue import FairQueue
-from .http_connection import HttpConnection
-from .http_exchange import Exchange
-from .origins import ByOrigin
-from .paced_input import InputTurns
-from .tls import Handshakes
+from mesos_actor.features.gateway.shell.cpu_time import exclude_collections
+from mesos_actor.features.gateway.shell.driver_marks import save_first_packets
+from mesos_actor.features.gateway.shell.fair_queue import FairQueue
+from mesos_actor.features.gateway.shell.http_connection import HttpConnection
+from mesos_actor.features.gateway.shell.http_exchange import Exchange
+from mesos_actor.features.gateway.shell.origins import ByOrigin
+from mesos_actor.features.gateway.shell.paced_input import InputTurns
+from mesos_actor.features.gateway.shell.tls import Handshakes
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import Address, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import HttpBody, HttpChunks, HttpGone, HttpRequest, HttpResponse
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.transport.settings import TransportSettings
+from mesos_actor.transport.zmq_sockets import limit_unsent
 
 BACKLOG = 1_024
 """Length of the kernel's accept queue."""

@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, cast
 
-from .cpu_time import work_ns
+from mesos_actor.features.gateway.shell.cpu_time import work_ns
 
 BURST_S = 0.002
 """CPU time that strangers may use without a pause."""

@@ -17,9 +17,9 @@ from itertools import islice
 from pathlib import Path
 from weakref import WeakKeyDictionary
 
-from ....isolation.launcher.process_tree import children_of
-from ....protocol.ids import ContainerId
-from .http_connection import HttpConnection
+from mesos_actor.features.gateway.shell.http_connection import HttpConnection
+from mesos_actor.isolation.launcher.process_tree import children_of
+from mesos_actor.protocol.ids import ContainerId
 
 MAX_PROCESSES = 64
 MAX_DESCRIPTORS = 4_096

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from ....protocol.errors import ConfigError
-from .cpu_time import work_ns
-from .origins import ByOrigin, origin_of
+from mesos_actor.features.gateway.shell.cpu_time import work_ns
+from mesos_actor.features.gateway.shell.origins import ByOrigin, origin_of
+from mesos_actor.protocol.errors import ConfigError
 
 HANDSHAKE_RECORD = b"\x16"
 """The first byte of every TLS connection (RFC 8446, section 5.1)."""

@@ -12,8 +12,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import TypeVar
 
-from ....isolation.pipeline.threads import Threads
-from ....protocol.errors import ConfigError
+from mesos_actor.isolation.pipeline.threads import Threads
+from mesos_actor.protocol.errors import ConfigError
 
 T = TypeVar("T")
 

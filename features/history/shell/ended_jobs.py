@@ -12,15 +12,15 @@ import sqlite3
 from contextlib import closing
 from typing import Any
 
-from ....protocol.job_keys import owner_of
-from ....protocol.messages.ended_jobs import FindJobs, JobsFound
-from ....protocol.messages.history import FrameworkHistory, Horizon
-from ....protocol.task_state import ENDED_JOB_STATES
-from ..job_filter import cut_page, position_of
-from ..job_rows import to_record
-from ..usage import MAX_NAME_CHARS
-from .queries import MAX_INTEGER
-from .store import FRAMEWORKS, IS_LISTED, JOB_NUMBER, JOB_STATE, TOP_ROLE
+from mesos_actor.features.history.job_filter import cut_page, position_of
+from mesos_actor.features.history.job_rows import to_record
+from mesos_actor.features.history.shell.queries import MAX_INTEGER
+from mesos_actor.features.history.shell.store import FRAMEWORKS, IS_LISTED, JOB_NUMBER, JOB_STATE, TOP_ROLE
+from mesos_actor.features.history.usage import MAX_NAME_CHARS
+from mesos_actor.protocol.job_keys import owner_of
+from mesos_actor.protocol.messages.ended_jobs import FindJobs, JobsFound
+from mesos_actor.protocol.messages.history import FrameworkHistory, Horizon
+from mesos_actor.protocol.task_state import ENDED_JOB_STATES
 
 _IS_WANTED = f"""
     ended_us BETWEEN :since_us AND :until_us

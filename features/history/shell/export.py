@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, TextIO
 
-from ....protocol.errors import InvalidInput, StorageError
+from mesos_actor.protocol.errors import InvalidInput, StorageError
 
 Row = Mapping[str, Any]
 Write = Callable[[Sequence[Row]], None]

@@ -6,13 +6,13 @@ import sqlite3
 from collections.abc import Mapping
 from typing import Any
 
-from ....actors.task_history import EVICTIONS
-from ....protocol.messages.history import REQUEUED
-from ....protocol.messages.values.commands import OOM_NOTE
-from ....protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN, VOLUME_MOVE
-from ....protocol.task_state import Reason
-from ...jobs.batch.attempts import REQUEUE_STATUS
-from ...jobs.report.sums import LIMIT_CAUSES, MAX_USES
+from mesos_actor.actors.task_history import EVICTIONS
+from mesos_actor.features.jobs.batch.attempts import REQUEUE_STATUS
+from mesos_actor.features.jobs.report.sums import LIMIT_CAUSES, MAX_USES
+from mesos_actor.protocol.messages.history import REQUEUED
+from mesos_actor.protocol.messages.values.commands import OOM_NOTE
+from mesos_actor.protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN, VOLUME_MOVE
+from mesos_actor.protocol.task_state import Reason
 
 MAX_ENDINGS = 1_000
 MAX_ID_CHARS = 2_000_000

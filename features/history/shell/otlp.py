@@ -19,9 +19,8 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 from opentelemetry.sdk.trace.id_generator import IdGenerator
 
 from mesos_actor._version import __version__
-
-from ....protocol.messages.history import TaskHistory
-from .spans import spans, trace_id
+from mesos_actor.features.history.shell.spans import spans, trace_id
+from mesos_actor.protocol.messages.history import TaskHistory
 
 MAX_QUEUED_SPANS = 20_000
 """Beyond it the SDK drops spans, and logs that it did."""

@@ -16,12 +16,17 @@ from typing import NamedTuple, Protocol, TypeVar
 
 from msgspec import Struct
 
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Address, AgentId, Node, OperationId, Principal, local, node_of
-from ....protocol.messages.base import Message
-from ....protocol.messages.containers import ReportCondition
-from ....protocol.messages.ended_jobs import CancelReads, FindJobs, JobsFound, StoreJobs
-from ....protocol.messages.history import (
+from mesos_actor.features.history.job_rows import to_row
+from mesos_actor.features.history.shell import queries
+from mesos_actor.features.history.shell.ended_jobs import find_jobs
+from mesos_actor.features.history.shell.store import HistoryStore, ReplicationCursor
+from mesos_actor.features.history.usage import MAX_MESSAGE_CHARS
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, AgentId, Node, OperationId, Principal, local, node_of
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.ended_jobs import CancelReads, FindJobs, JobsFound, StoreJobs
+from mesos_actor.protocol.messages.history import (
     ExportedHistory,
     ExportHistory,
     HistoryRead,
@@ -33,14 +38,9 @@ from ....protocol.messages.history import (
     StoreHistory,
     TaskHistory,
 )
-from ....protocol.messages.scheduler import Refused
-from ....protocol.ports import BasePort, Outlet
-from ....protocol.senders import Sender, may_send
-from ..job_rows import to_row
-from ..usage import MAX_MESSAGE_CHARS
-from . import queries
-from .ended_jobs import find_jobs
-from .store import HistoryStore, ReplicationCursor
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.ports import BasePort, Outlet
+from mesos_actor.protocol.senders import Sender, may_send
 
 T = TypeVar("T")
 

@@ -17,16 +17,16 @@ from typing import Any
 
 import msgspec
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.clients import MAX_PAGE
-from ....protocol.messages.history import (
+from mesos_actor.features.history.shell.job_sums import INSTANCE, interruptions_of, sum_tasks
+from mesos_actor.features.history.shell.store import ENDS, FRAMEWORKS, TASKS, is_integer
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.clients import MAX_PAGE
+from mesos_actor.protocol.messages.history import (
     DAY_US,
     REQUEUED,
     QueryHistory,
     ReadHistory,
 )
-from .job_sums import INSTANCE, interruptions_of, sum_tasks
-from .store import ENDS, FRAMEWORKS, TASKS, is_integer
 
 MAX_INTEGER = (1 << 63) - 1
 MAX_RECENT_ROWS = 20_000

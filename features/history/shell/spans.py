@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from typing import NamedTuple
 
-from ....protocol.messages.history import TaskHistory
+from mesos_actor.protocol.messages.history import TaskHistory
 
 STEPS = {
     "queue": "the task waits for an offer since its batch was submitted",

@@ -14,8 +14,8 @@ from typing import Any, NamedTuple, get_args
 
 import msgspec
 
-from ....protocol.messages.base import Value
-from ....protocol.messages.history import (
+from mesos_actor.protocol.messages.base import Value
+from mesos_actor.protocol.messages.history import (
     DAY_US,
     FrameworkHistory,
     HistoryRows,

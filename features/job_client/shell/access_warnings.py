@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from ....protocol.access import AGENT_USER, GROUP_PREFIX, Access, is_group
-from ....protocol.errors import InvalidInput, MesosActorError, Unavailable
-from ....protocol.ids import Role
-from ....protocol.messages.access import AccessTable
-from ....protocol.messages.values import FrameworkInfo
-from ....protocol.rows.jobs import JobRow
-from ....runtime.connection import Connection
-from ....runtime.progress import tell
-from ...jobs.summary import has_ended, submitted_kind
-from . import jobs
+from mesos_actor.features.job_client.shell import jobs
+from mesos_actor.features.jobs.summary import has_ended, submitted_kind
+from mesos_actor.protocol.access import AGENT_USER, GROUP_PREFIX, Access, is_group
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, Unavailable
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.access import AccessTable
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.rows.jobs import JobRow
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import tell
 
 OFF = "the access table is not enforced: every client may use any role and Unix user, and see every task"
 UNENFORCED = {

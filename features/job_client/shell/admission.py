@@ -12,22 +12,22 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput
-from ....runtime.client import Client
-from ....runtime.connection import Connection
-from ....runtime.progress import tell
-from ...jobs.default_memory import MEMORY_SHARE, questions_of, with_memory
-from ...jobs.shell.time_limits import with_default_time_limits
-from ...jobs.specs.entrances import CRON, SERVICE, Entrance
-from ...jobs.specs.fields import archives_in
-from ...jobs.specs.jobs import BatchSpec
-from ...jobs.specs.notify import NOTIFY_QUERY
-from . import advice
+from mesos_actor.features.job_client.shell import advice
+from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, questions_of, with_memory
+from mesos_actor.features.jobs.shell.time_limits import with_default_time_limits
+from mesos_actor.features.jobs.specs.entrances import CRON, SERVICE, Entrance
+from mesos_actor.features.jobs.specs.fields import archives_in
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.features.jobs.specs.notify import NOTIFY_QUERY
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import tell
 
 if TYPE_CHECKING:
-    from ...jobs.specs.services import ServiceSpec
-    from ...jobs.specs.sidecars import GroupShape
-    from .image_pins import ImagePins
+    from mesos_actor.features.job_client.shell.image_pins import ImagePins
+    from mesos_actor.features.jobs.specs.services import ServiceSpec
+    from mesos_actor.features.jobs.specs.sidecars import GroupShape
 
 Table = dict[str, Any]
 
@@ -71,7 +71,7 @@ def admit(
     shapes = shapes_of(spec)
     _check_scripts(entrance, shapes)
     if passed:
-        from .own_variables import read
+        from mesos_actor.features.job_client.shell.own_variables import read
 
         read(passed)
     if spec.notify:
@@ -79,7 +79,7 @@ def admit(
     if isinstance(spec, BatchSpec) and any(group.checkpoint for group in spec.task):
         _require_host_for_checkpoints(cluster)
     if spec.parent.isdecimal():
-        from ...jobs.shell.names import job_id
+        from mesos_actor.features.jobs.shell.names import job_id
 
         data = data | {"parent": job_id(cluster, spec.parent)}
 
@@ -91,20 +91,20 @@ def admit(
 
     # A registry may deny the image, which is better known before a large folder has been sent.
     if any(shape.has_image() for shape in shapes):
-        from .image_pins import ImagePins
+        from mesos_actor.features.job_client.shell.image_pins import ImagePins
 
         pins = pins or ImagePins(cluster, spec.role)
         data = pins.pin_job(data, shapes)
 
     labels: dict[str, str] = {}
     if not are_archives_sent and archives_in(data):
-        from .workdirs import commit_labels, with_sent_workdirs
+        from mesos_actor.features.job_client.shell.workdirs import commit_labels, with_sent_workdirs
 
         unsent = data
         data = with_sent_workdirs(cluster, spec.role, unsent, dry_run=dry_run)
         labels = commit_labels(unsent, earlier_commit)
     if passed and not dry_run:
-        from .own_variables import store
+        from mesos_actor.features.job_client.shell.own_variables import store
 
         data, secret_labels = store(cluster, data, passed)
         labels |= secret_labels
@@ -117,7 +117,7 @@ def shapes_of(spec: BatchSpec | ServiceSpec) -> Sequence[GroupShape]:
         return [spec]
     if not spec.service:
         return spec.task
-    from ...jobs.specs.workers import worker_specs
+    from mesos_actor.features.jobs.specs.workers import worker_specs
 
     return [*spec.task, *worker_specs(spec)]
 
@@ -144,7 +144,7 @@ def _require_mail_program(cluster: Connection) -> None:
 
 def _require_host_for_checkpoints(cluster: Connection) -> None:
     """Raise InvalidInput if a checkpoint could end with its host, and Unavailable if there is no leader."""
-    from ....protocol.messages.checkpoints import HOSTS_QUERY
+    from mesos_actor.protocol.messages.checkpoints import HOSTS_QUERY
 
     try:
         problems = cluster.query(HOSTS_QUERY)

@@ -9,13 +9,13 @@ import shlex
 from collections.abc import Iterable
 from pathlib import Path
 
-from ....protocol.environment import MPI, find_pmi_obstacle
-from ....protocol.errors import InvalidInput
-from ....runtime.client import Client
-from ....runtime.connection import Connection
-from ....runtime.progress import tell
-from ...jobs.specs.jobs import BatchSpec, TaskSpec
-from ...jobs.specs.sidecars import GroupShape
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
+from mesos_actor.features.jobs.specs.sidecars import GroupShape
+from mesos_actor.protocol.environment import MPI, find_pmi_obstacle
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import tell
 
 MAX_ASKED = 20
 """Groups of a batch that are compared with the hosts."""

@@ -6,16 +6,16 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.hosts import ApplyPool, Pool
-from ....runtime.connection import Connection, new_id
-from . import advice
-from .file_kinds import FileKind, kind_of_file
-from .job_file import JobFile
-from .local_files import read_file
+from mesos_actor.features.job_client.shell import advice
+from mesos_actor.features.job_client.shell.file_kinds import FileKind, kind_of_file
+from mesos_actor.features.job_client.shell.job_file import JobFile
+from mesos_actor.features.job_client.shell.local_files import read_file
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.hosts import ApplyPool, Pool
+from mesos_actor.runtime.connection import Connection, new_id
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import Applied
+    from mesos_actor.protocol.rows.jobs import Applied
 
 
 class Misfit(NamedTuple):
@@ -63,28 +63,28 @@ def apply_file(
     # A short command's time is that of its imports, so only the code for this kind is loaded.
     match kind:
         case FileKind.SERVICE:
-            from .services import apply_services
+            from mesos_actor.features.job_client.shell.services import apply_services
 
             yield from apply_services(cluster, source, role, wait=wait, dry_run=dry_run)
         case FileKind.BATCH:
-            from .batches import apply_batch
+            from mesos_actor.features.job_client.shell.batches import apply_batch
 
             yield apply_batch(cluster, source, role, dry_run=dry_run)
         case FileKind.CRON_JOB:
-            from .cron_jobs import apply_cron_job
+            from mesos_actor.features.job_client.shell.cron_jobs import apply_cron_job
 
             yield apply_cron_job(cluster, source, role)
         case FileKind.POOL:
             yield apply_pool(cluster, source)
         case FileKind.TEAMS:
-            from .teams import apply_teams
+            from mesos_actor.features.job_client.shell.teams import apply_teams
 
             yield from apply_teams(cluster, source, dry_run=dry_run, force=force)
 
 
 def read_pool_file(source: JobFile) -> Pool:
     """Return the pool in a file. Raises InvalidInput, with the line."""
-    from ...pools.spec import read_pool
+    from mesos_actor.features.pools.spec import read_pool
 
     with source.located():
         return read_pool(source.written)

@@ -12,25 +12,25 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput, MesosActorError
-from ....protocol.ids import id_error, id_number
-from ....runtime.connection import Connection, new_id
-from ....runtime.progress import tell
-from ...jobs.batch.identity import NewBatch
-from ...jobs.hosting.submission import Submission
-from ...jobs.specs.dependencies import SAME_INDEX, parse_dependency
-from ...jobs.specs.entrances import BATCH
-from ...jobs.specs.fields import archives_in
-from ...jobs.specs.jobs import BatchSpec, batch_spec
-from ...jobs.summary import AGAIN_LABEL, CRON_LABEL, kind_of
-from . import advice, jobs
-from .admission import admit, shapes_of, with_memory_of
-from .local_files import checked_batch
+from mesos_actor.features.job_client.shell import advice, jobs
+from mesos_actor.features.job_client.shell.admission import admit, shapes_of, with_memory_of
+from mesos_actor.features.job_client.shell.local_files import checked_batch
+from mesos_actor.features.jobs.batch.identity import NewBatch
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
+from mesos_actor.features.jobs.specs.entrances import BATCH
+from mesos_actor.features.jobs.specs.fields import archives_in
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, kind_of
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError
+from mesos_actor.protocol.ids import id_error, id_number
+from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.progress import tell
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import Applied, JobRow
-    from ...jobs.batch.records import Leftover
-    from .job_file import JobFile
+    from mesos_actor.features.job_client.shell.job_file import JobFile
+    from mesos_actor.features.jobs.batch.records import Leftover
+    from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 
 REQUEST_LABEL = "mesos-actor/request"
@@ -78,7 +78,7 @@ def with_conditions(cluster: Connection, draft: Draft, conditions: Conditions) -
     if conditions.hold:
         keys["hold"] = True
     if conditions.start_at:
-        from ....runtime.moments import unix_time_s
+        from mesos_actor.runtime.moments import unix_time_s
 
         keys["start_at"] = unix_time_s(conditions.start_at, "--start-at")
     if conditions.nice is not None:
@@ -102,8 +102,8 @@ def _with_id(cluster: Connection, after: str) -> str:
 
 def _newest_id(cluster: Connection, word: str) -> str:
     """Return the id of a job's newest attempt, whose outcome is that of the whole job."""
-    from ...jobs.shell.lookup import attempts_of, without_skipped
-    from ...jobs.shell.names import find_job
+    from mesos_actor.features.jobs.shell.lookup import attempts_of, without_skipped
+    from mesos_actor.features.jobs.shell.names import find_job
 
     job = cluster.ask(partial(find_job, word=word, exact=True))
     return without_skipped(cluster.ask(partial(attempts_of, job=job)))[-1]["framework_id"]
@@ -115,7 +115,7 @@ def draft_of_source(cluster: Connection, source: JobFile, role: str, *, is_rerun
     with source.located():
         data = source.data
         if is_rerun and isinstance(data, dict) and "schedule" in data:
-            from ...jobs.specs.cron import cron_spec
+            from mesos_actor.features.jobs.specs.cron import cron_spec
 
             data = cron_spec(data).batch_keys
         spec = checked_batch(data, source.written, str(source.path))
@@ -194,7 +194,7 @@ def _submit(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Subm
 
     if not spec.saves_output:
         return send(submission)
-    from .output_files import submit_batch, tell_of_replaced_logs
+    from mesos_actor.features.job_client.shell.output_files import submit_batch, tell_of_replaced_logs
 
     if not draft.predecessor:  # a rerun is meant to replace the output of the failed attempts
         tell_of_replaced_logs(spec)
@@ -202,9 +202,9 @@ def _submit(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Subm
 
 
 def _submit_rerun(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Submission) -> str:
-    from ...jobs.batch.records import LEFTOVERS
-    from ...jobs.shell.lookup import attempts_of
-    from .cron_jobs import admit_rerun, hand_over_rerun
+    from mesos_actor.features.job_client.shell.cron_jobs import admit_rerun, hand_over_rerun
+    from mesos_actor.features.jobs.batch.records import LEFTOVERS
+    from mesos_actor.features.jobs.shell.lookup import attempts_of
 
     labels = submission.labels | {AGAIN_LABEL: draft.predecessor, REQUEST_LABEL: new_id()}
     if draft.cron_run and admit_rerun(cluster, draft.cron_run):

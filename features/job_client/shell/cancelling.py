@@ -8,19 +8,19 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ....protocol import instructions
-from ....protocol.errors import InvalidInput, NotFound, Unavailable
-from ....protocol.messages.scheduler import Teardown
-from ....protocol.task_state import CANCELLED
-from ....runtime.connection import Connection, new_id
-from ....runtime.progress import activity
-from ...jobs.shell.lookup import attempts_of, label, runs_of
-from ...jobs.summary import has_ended, kind_of
-from .jobs import instruct
-from .waiting import when_over
+from mesos_actor.features.job_client.shell.jobs import instruct
+from mesos_actor.features.job_client.shell.waiting import when_over
+from mesos_actor.features.jobs.shell.lookup import attempts_of, label, runs_of
+from mesos_actor.features.jobs.summary import has_ended, kind_of
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput, NotFound, Unavailable
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.task_state import CANCELLED
+from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.progress import activity
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 CANCEL_S = 30.0
 """How long `cancel` waits for the tasks to stop."""

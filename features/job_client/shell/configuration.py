@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.bounds import MAX_TEXT_CHARS
-from ....protocol.variables import ADVICE, VARIABLE
-from ...jobs.specs.fields import check_text
+from mesos_actor.features.jobs.specs.fields import check_text
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.bounds import MAX_TEXT_CHARS
+from mesos_actor.protocol.variables import ADVICE, VARIABLE
 
 _UNKNOWN = re.compile(r"\{\{ *(?:(?:port|host|service|copy)\b[^{}]{0,300}|[A-Za-z_][\w.-]*+ *)\}\}")
 _OF_A_SHELL = re.compile(r"\$[{(]?(?:PORT(\d+)|PORT_([A-Z0-9_]+)|(PORT|HOST|MESOS_ACTOR_INDEX))\b[})]?")
@@ -68,7 +68,7 @@ def _variables_in(path: str) -> Iterator[tuple[str, str]]:
 def _template(table: Any, where: str) -> Any:
     from jinja2 import TemplateSyntaxError, meta
 
-    from ....isolation.pipeline.template_process import NAMES, environment
+    from mesos_actor.isolation.pipeline.template_process import NAMES, environment
 
     if not isinstance(table, dict):
         return table

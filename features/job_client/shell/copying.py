@@ -19,20 +19,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ....actors.file_cursor import dropped_text, truncated_text
-from ....protocol.durations import rounded_up
-from ....protocol.errors import MesosActorError, NotFound, Unavailable
-from ....protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES
-from ....protocol.messages.bounds import MAX_ID_CHARS
-from ....protocol.messages.containers import MAX_OTHERS, STEP_LOG, STREAMS, FileData, FileList, ReadFile
-from ....protocol.messages.values import DirectoryEntry
-from ....protocol.resources.text import size_text
-from ....protocol.validation.output_limit import gap_line
-from ....runtime.agent_client import SandboxClient
-from ....runtime.fan_out import OUT_OF_TURN_BYTES, await_turn
-from ....runtime.progress import Activity, activity, tell
-from ....runtime.read_ahead import find_read_ahead
-from .partial_copies import (
+from mesos_actor.actors.file_cursor import dropped_text, truncated_text
+from mesos_actor.features.job_client.shell.partial_copies import (
     PACK_IT,
     Journal,
     PartialFile,
@@ -43,6 +31,18 @@ from .partial_copies import (
     tree_name,
     write_whole,
 )
+from mesos_actor.protocol.durations import rounded_up
+from mesos_actor.protocol.errors import MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES
+from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
+from mesos_actor.protocol.messages.containers import MAX_OTHERS, STEP_LOG, STREAMS, FileData, FileList, ReadFile
+from mesos_actor.protocol.messages.values import DirectoryEntry
+from mesos_actor.protocol.resources.text import size_text
+from mesos_actor.protocol.validation.output_limit import gap_line
+from mesos_actor.runtime.agent_client import SandboxClient
+from mesos_actor.runtime.fan_out import OUT_OF_TURN_BYTES, await_turn
+from mesos_actor.runtime.progress import Activity, activity, tell
+from mesos_actor.runtime.read_ahead import find_read_ahead
 
 LOGS = (*STREAMS, STEP_LOG)
 """These files may have gaps, after a rotation or among saved results, so a listing does not tell their size."""

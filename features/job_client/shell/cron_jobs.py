@@ -5,23 +5,23 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ....protocol import instructions
-from ....protocol.errors import InvalidInput, Unavailable
-from ....runtime.connection import Connection
-from ....runtime.progress import tell
-from ...jobs.hosting.submission import Submission
-from ...jobs.shell.cron_schedule import CronSchedule
-from ...jobs.shell.lookup import attempts_of, label, runs_of
-from ...jobs.specs.cron import cron_spec
-from ...jobs.specs.entrances import CRON
-from ...jobs.summary import CRON_LABEL, has_ended
-from . import advice, jobs
-from .admission import admit, shapes_of
-from .image_pins import ImagePins
+from mesos_actor.features.job_client.shell import advice, jobs
+from mesos_actor.features.job_client.shell.admission import admit, shapes_of
+from mesos_actor.features.job_client.shell.image_pins import ImagePins
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
+from mesos_actor.features.jobs.shell.lookup import attempts_of, label, runs_of
+from mesos_actor.features.jobs.specs.cron import cron_spec
+from mesos_actor.features.jobs.specs.entrances import CRON
+from mesos_actor.features.jobs.summary import CRON_LABEL, has_ended
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import tell
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import Applied, JobRow
-    from .job_file import JobFile
+    from mesos_actor.features.job_client.shell.job_file import JobFile
+    from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 
 def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> Applied:

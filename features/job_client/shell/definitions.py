@@ -7,24 +7,24 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from ....protocol import instructions
-from ....protocol.errors import InvalidInput, NotFound
-from ....runtime.connection import Connection
-from ...job_extensions import load_origin
-from ...jobs.batch.scheduler import with_changes
-from ...jobs.cron import SPEC_KEY
-from ...jobs.hosting.submission import Submission
-from ...jobs.service.copies import ServiceCopies
-from ...jobs.shell.lookup import attempts_of, label
-from ...jobs.shell.time_limits import with_default_time_limits
-from ...jobs.specs.definition import definition_text
-from ...jobs.specs.jobs import batch_spec
-from ...jobs.specs.services import service_spec
-from ...jobs.summary import CRON_LABEL, has_ended, submitted_kind
-from . import jobs
+from mesos_actor.features.job_client.shell import jobs
+from mesos_actor.features.job_extensions import load_origin
+from mesos_actor.features.jobs.batch.scheduler import with_changes
+from mesos_actor.features.jobs.cron import SPEC_KEY
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.service.copies import ServiceCopies
+from mesos_actor.features.jobs.shell.lookup import attempts_of, label
+from mesos_actor.features.jobs.shell.time_limits import with_default_time_limits
+from mesos_actor.features.jobs.specs.definition import definition_text
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
+from mesos_actor.features.jobs.summary import CRON_LABEL, has_ended, submitted_kind
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.runtime.connection import Connection
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 
 def read_definition(cluster: Connection, job: JobRow) -> bytes:

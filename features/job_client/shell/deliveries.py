@@ -11,7 +11,7 @@ import os
 import stat
 from pathlib import Path
 
-from .partial_copies import short_digest
+from mesos_actor.features.job_client.shell.partial_copies import short_digest
 
 MAX_JOBS = 2_000
 MAX_HASHED_BYTES = 1 << 20

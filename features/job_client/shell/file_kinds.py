@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 from typing import Any
 
-from ....protocol.errors import InvalidInput
+from mesos_actor.protocol.errors import InvalidInput
 
 
 class FileKind(enum.Enum):

@@ -14,23 +14,23 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Role
-from ....protocol.messages.clients import ResolveImage
-from ....protocol.messages.scheduler import OperationResult
-from ....protocol.messages.values import ContainerSpec
-from ....protocol.validation.image_reference import is_movable, parse_image_reference
-from ....protocol.validation.mounts import NO_VOLUME_REMEDY, describe_unmounted, unmounted_paths
-from ....runtime.client import new_id
-from ....runtime.connection import Connection
-from ....runtime.progress import activity, tell
-from ...jobs.shell.roles import ask_role
-from ...jobs.specs.mounts import parse_mounts
-from ...jobs.specs.sections import ContainerTable
-from ...jobs.specs.sidecars import GroupShape
+from mesos_actor.features.jobs.shell.roles import ask_role
+from mesos_actor.features.jobs.specs.mounts import parse_mounts
+from mesos_actor.features.jobs.specs.sections import ContainerTable
+from mesos_actor.features.jobs.specs.sidecars import GroupShape
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.clients import ResolveImage
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.messages.values import ContainerSpec
+from mesos_actor.protocol.validation.image_reference import is_movable, parse_image_reference
+from mesos_actor.protocol.validation.mounts import NO_VOLUME_REMEDY, describe_unmounted, unmounted_paths
+from mesos_actor.runtime.client import new_id
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import activity, tell
 
 if TYPE_CHECKING:
-    from ...jobs.specs.services import ServiceSpec
+    from mesos_actor.features.jobs.specs.services import ServiceSpec
 
 POLL_S = 0.05
 MAX_REMEMBERED = 10_000

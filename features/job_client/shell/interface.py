@@ -9,28 +9,34 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Literal, Unpack
 
-from ....protocol.durations import FAILOVER_TIMEOUT_S
-from ....protocol.errors import InvalidInput, MesosActorError
-from ....protocol.ids import id_number
-from ....protocol.rows.jobs import Applied, JobRow
-from ....runtime.client import Client
-from ....runtime.connection import Connection
-from ...jobs.report.record import JobReport
-from ...jobs.shell.names import find_job, resolve
-from ...jobs.shell.report import read_report
-from ...jobs.shell.tasks import JobTarget
-from ...jobs.specs.entrances import BATCH
-from ...jobs.specs.fields import CHANGEABLE_KEYS, group_name, program_name
-from ...jobs.specs.options import JobOptions, as_parsed, batch_of, check_options, errors_by_option
-from .applying import apply_file, read_source
-from .batches import Conditions, Draft, draft_of_source, start_batch, with_conditions
-from .cancelling import await_cancelled, cancel_job, live_attempts
-from .job_file import JobFile
-from .local_files import checked_batch, with_local_files
-from .logs import LogReader
-from .reruns import draft_of_rerun
-from .results import copy_from_job
-from .waiting import first_look, wait_for_jobs
+from mesos_actor.features.job_client.shell.applying import apply_file, read_source
+from mesos_actor.features.job_client.shell.batches import (
+    Conditions,
+    Draft,
+    draft_of_source,
+    start_batch,
+    with_conditions,
+)
+from mesos_actor.features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
+from mesos_actor.features.job_client.shell.job_file import JobFile
+from mesos_actor.features.job_client.shell.local_files import checked_batch, with_local_files
+from mesos_actor.features.job_client.shell.logs import LogReader
+from mesos_actor.features.job_client.shell.reruns import draft_of_rerun
+from mesos_actor.features.job_client.shell.results import copy_from_job
+from mesos_actor.features.job_client.shell.waiting import first_look, wait_for_jobs
+from mesos_actor.features.jobs.report.record import JobReport
+from mesos_actor.features.jobs.shell.names import find_job, resolve
+from mesos_actor.features.jobs.shell.report import read_report
+from mesos_actor.features.jobs.shell.tasks import JobTarget
+from mesos_actor.features.jobs.specs.entrances import BATCH
+from mesos_actor.features.jobs.specs.fields import CHANGEABLE_KEYS, group_name, program_name
+from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed, batch_of, check_options, errors_by_option
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.rows.jobs import Applied, JobRow
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
 
 
 class Jobs:

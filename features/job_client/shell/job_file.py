@@ -15,9 +15,9 @@ from operator import getitem
 from pathlib import Path
 from typing import Any
 
-from ....protocol.errors import InvalidInput
-from ....protocol.resources.text import shown
-from .local_files import read_file, with_local_files
+from mesos_actor.features.job_client.shell.local_files import read_file, with_local_files
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources.text import shown
 
 
 class JobFile:

@@ -9,20 +9,20 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 
-from ....protocol import instructions
-from ....protocol.environment import FRAMEWORK_ID
-from ....protocol.errors import InvalidInput, Unavailable
-from ....protocol.ids import FrameworkId, id_number, qualified_name
-from ....protocol.messages.jobs import STARTED_BY_LABEL, SubmitJob
-from ....runtime import client
-from ....runtime.connection import Connection
-from ....runtime.progress import activity, tell
-from ...jobs.summary import START_TIMEOUT_S, away_text, has_ended, state_of, submitted_kind
+from mesos_actor.features.jobs.summary import START_TIMEOUT_S, away_text, has_ended, state_of, submitted_kind
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.environment import FRAMEWORK_ID
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.ids import FrameworkId, id_number, qualified_name
+from mesos_actor.protocol.messages.jobs import STARTED_BY_LABEL, SubmitJob
+from mesos_actor.runtime import client
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import activity, tell
 
 if TYPE_CHECKING:
-    from ....protocol.rows import JsonObject
-    from ....protocol.rows.jobs import Applied, JobRow
-    from ...jobs.hosting.submission import Submission, Submittable
+    from mesos_actor.features.jobs.hosting.submission import Submission, Submittable
+    from mesos_actor.protocol.rows import JsonObject
+    from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 _NOUNS = {"batch": "batch", "service": "service", "cron": "cron job"}
 ASK_INTERVAL_S = 0.001
@@ -49,7 +49,7 @@ def cron_jobs(cluster: Connection, name: str = "") -> list[JobRow]:
 def with_role(cluster: Connection, data: dict[str, Any], role: str, volume_owner: str = "") -> dict[str, Any]:
     """Return a job's keys with its own role, or else `role`, or else the default. Raises InvalidInput if the first two
     differ."""
-    from ...jobs.shell.roles import ask_role
+    from mesos_actor.features.jobs.shell.roles import ask_role
 
     written = data.get("role", role)
     if role not in ("*", written):
@@ -82,7 +82,7 @@ def check_namesakes(cluster: Connection, kind: str, name: str, role: str, *, is_
 def take_over(cluster: Connection, job: JobRow) -> None:
     """Become the owner of the job if its owner has left the team. Apply a definition first, so that the former owner's
     does not start with your rights. Raises InvalidInput, Unavailable."""
-    from ....protocol.messages.clients import TakeOverJob
+    from mesos_actor.protocol.messages.clients import TakeOverJob
 
     if job.get("can_take_over"):
         cluster.order(TakeOverJob(client.new_id(), FrameworkId(job["framework_id"])))
@@ -100,8 +100,8 @@ def submit(
     spec to that job instead. Giving the submission's `scheduler` saves loading all kinds. Raises InvalidInput,
     Unavailable."""
     if scheduler is None:
-        from ...jobs.hosting.runner import make_scheduler
-        from ...jobs.shell.cron_schedule import CronSchedule
+        from mesos_actor.features.jobs.hosting.runner import make_scheduler
+        from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 
         scheduler = make_scheduler(CronSchedule, submission)
     if FRAMEWORK_ID in os.environ:
@@ -161,7 +161,7 @@ def instruct(cluster: Connection, framework_id: str, instruction: msgspec.Struct
 
 
 async def _instruct(opened: client.Client, framework_id: str, instruction: msgspec.Struct) -> JsonObject:
-    from ...jobs.shell import orders
+    from mesos_actor.features.jobs.shell import orders
 
     data = await orders.instruct(opened, framework_id, instruction)
     try:
@@ -204,6 +204,6 @@ async def _describe(opened: client.Client, framework: JobRow) -> JsonObject:
 
 def read(cluster: Connection, framework_id: str) -> tuple[Submission, dict[str, bytes]]:
     """Return the submission and the scheduler's records of a job. Raises InvalidInput, Unavailable."""
-    from ...jobs.shell.lookup import read_log
+    from mesos_actor.features.jobs.shell.lookup import read_log
 
     return cluster.ask(lambda opened: read_log(opened, framework_id))

@@ -6,21 +6,21 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from ....protocol.ids import AgentId, ContainerId, FrameworkId
-from ....protocol.messages.base import Message
-from ....protocol.messages.bounds import MAX_FEW
-from ....protocol.messages.containers import FindRemovals, Removal, RemovalsFound, ResultsFetched
-from ....protocol.task_state import TERMINAL
-from ....runtime.client import Client, new_id
-from ....runtime.fan_out import fan_out
-from ....runtime.progress import tell
-from ....runtime.removal_text import removal_cause
-from ...jobs.batch.attempts import may_have_written
-from ...jobs.shell.tasks import read_hosts
+from mesos_actor.features.jobs.batch.attempts import may_have_written
+from mesos_actor.features.jobs.shell.tasks import read_hosts
+from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.containers import FindRemovals, Removal, RemovalsFound, ResultsFetched
+from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.fan_out import fan_out
+from mesos_actor.runtime.progress import tell
+from mesos_actor.runtime.removal_text import removal_cause
 
 if TYPE_CHECKING:
-    from ....protocol.rows.explanations import KeptFiles
-    from ....protocol.rows.tasks import LocatedTask, TaskRow
+    from mesos_actor.protocol.rows.explanations import KeptFiles
+    from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
 
 PATIENCE_S = 3.0
 """How long a command waits for a host whose answer it can do without."""

@@ -7,13 +7,13 @@ import hashlib
 import io
 from typing import Any, NamedTuple
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.bounds import MAX_CARRIED_BYTES
-from ....protocol.validation.workdirs import MAX_ARCHIVE_BYTES, WorkdirName
-from ....runtime.connection import Connection
-from ...jobs.specs.fields import stored_files_in
-from ...results.shell.sending import find_workdir, send_folder
-from .local_files import MAX_SPEC_BYTES, TooLarge, inline_keys, pack_local_file
+from mesos_actor.features.job_client.shell.local_files import MAX_SPEC_BYTES, TooLarge, inline_keys, pack_local_file
+from mesos_actor.features.jobs.specs.fields import stored_files_in
+from mesos_actor.features.results.shell.sending import find_workdir, send_folder
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES
+from mesos_actor.protocol.validation.workdirs import MAX_ARCHIVE_BYTES, WorkdirName
+from mesos_actor.runtime.connection import Connection
 
 
 class _LocalFile(NamedTuple):

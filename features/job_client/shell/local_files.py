@@ -19,12 +19,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
-from ....protocol.errors import InvalidInput
-from ....runtime.progress import tell
-from ...jobs.specs.fields import check_text
-from ...jobs.specs.jobs import BatchSpec, batch_spec
-from ...jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
-from .configuration import with_configuration
+from mesos_actor.features.job_client.shell.configuration import with_configuration
+from mesos_actor.features.jobs.specs.fields import check_text
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
+from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.progress import tell
 
 if TYPE_CHECKING:
     import tarfile
@@ -69,11 +69,11 @@ def checked_batch(data: Any, written: Any, job_file: str = "") -> BatchSpec:
     spec = batch_spec(data)
     spec.check_names()
     if spec.service:
-        from ...jobs.specs.workers import worker_specs
+        from mesos_actor.features.jobs.specs.workers import worker_specs
 
         worker_specs(spec)
     if spec.saves_output:
-        from .overwrites import refuse_overwritten_inputs
+        from mesos_actor.features.job_client.shell.overwrites import refuse_overwritten_inputs
 
         refuse_overwritten_inputs(spec, written, job_file)
     return spec
@@ -165,7 +165,7 @@ def _carried(uris: list[str], items: list[dict[str, str]]) -> dict[str, Any]:
 
 def _carried_packages(packages: list[str], files: list[Any], workdir: str = "") -> dict[str, Any]:
     """Return the keys that hold `packages` as one file, if they name local files."""
-    from .requirements import PYLOCK, names_file, requirements_of
+    from mesos_actor.features.job_client.shell.requirements import PYLOCK, names_file, requirements_of
 
     sent = [file.get("name") for file in files if isinstance(file, dict)]
     if "same" in packages or not any(
@@ -219,7 +219,7 @@ def _packed_with_source(uri: str) -> dict[str, Any]:
 
 def has_changed(file: Mapping[str, Any], sources: list[str], folder: Path) -> bool:
     """Whether `folder` has another version of a file that was sent earlier. Raises InvalidInput."""
-    from .requirements import names_file
+    from mesos_actor.features.job_client.shell.requirements import names_file
 
     paths = [path for path in map(Path, sources) if path.resolve().is_relative_to(folder.resolve())]
     if _BUNDLE_NAME.fullmatch(file["name"]):
@@ -235,7 +235,7 @@ def _has_other_content(path: Path, file: Mapping[str, Any]) -> bool:
     import hashlib
     import tempfile
 
-    from ....protocol.validation.workdirs import MAX_ARCHIVE_BYTES
+    from mesos_actor.protocol.validation.workdirs import MAX_ARCHIVE_BYTES
 
     digest = _packed(str(path)).get("sha256")
     if digest is None:

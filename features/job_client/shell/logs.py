@@ -8,23 +8,30 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 from weakref import WeakValueDictionary
 
-from ....actors.file_cursor import dropped_text, truncated_text
-from ....protocol.errors import MesosActorError, Unavailable
-from ....protocol.messages.jobs import OUTPUT_LABEL
-from ....protocol.resources.text import printable_text
-from ....protocol.task_state import TERMINAL, TaskState
-from ....runtime.agent_client import SandboxClient, not_started_text
-from ....runtime.client import Client
-from ....runtime.fan_out import await_turn
-from ....runtime.progress import tell
-from ....runtime.read_ahead import fan_out_reads
-from ...jobs.report.sums import is_failure
-from ...jobs.shell.names import find_job
-from ...jobs.shell.tasks import JobTarget, chosen_tasks, latest_attempts, newest_tasks, read_hosts, tasks_of
-from ...jobs.summary import has_ended, instance_of, kind_of
+from mesos_actor.actors.file_cursor import dropped_text, truncated_text
+from mesos_actor.features.jobs.report.sums import is_failure
+from mesos_actor.features.jobs.shell.names import find_job
+from mesos_actor.features.jobs.shell.tasks import (
+    JobTarget,
+    chosen_tasks,
+    latest_attempts,
+    newest_tasks,
+    read_hosts,
+    tasks_of,
+)
+from mesos_actor.features.jobs.summary import has_ended, instance_of, kind_of
+from mesos_actor.protocol.errors import MesosActorError, Unavailable
+from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
+from mesos_actor.protocol.resources.text import printable_text
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.runtime.agent_client import SandboxClient, not_started_text
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.fan_out import await_turn
+from mesos_actor.runtime.progress import tell
+from mesos_actor.runtime.read_ahead import fan_out_reads
 
 if TYPE_CHECKING:
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 MAX_FOLLOWED = 100

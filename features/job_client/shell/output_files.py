@@ -29,22 +29,19 @@ from unicodedata import normalize
 
 import msgspec
 
-from ....protocol.direct_output import MAX_NOTE_BYTES, parse_note
-from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
-from ....protocol.ids import Address, id_number, is_sidecar
-from ....protocol.messages.containers import STREAMS
-from ....protocol.messages.jobs import OUTPUT_LABEL
-from ....protocol.messages.values import DirectOutput
-from ....protocol.task_state import TERMINAL, TaskState
-from ....runtime.agent_client import ResultLost, SandboxClient
-from ....runtime.client import Client, new_id
-from ....runtime.direct_output import is_output_of
-from ....runtime.fan_out import TASKS_AT_ONCE, await_turn
-from ....runtime.progress import tell
-from ....runtime.read_ahead import fan_out_reads
-from ...jobs.batch.attempts import may_have_written
-from ...jobs.batch.order import PART_FINISHED
-from ...jobs.batch.output_names import (
+from mesos_actor.features.job_client.shell.copying import copy_files, copy_out
+from mesos_actor.features.job_client.shell.deliveries import Deliveries
+from mesos_actor.features.job_client.shell.kept_files import find_removals, report_fetched
+from mesos_actor.features.job_client.shell.partial_copies import (
+    PREFIX,
+    check_name,
+    incomplete_origin,
+    marked_incomplete,
+    short_digest,
+)
+from mesos_actor.features.jobs.batch.attempts import may_have_written
+from mesos_actor.features.jobs.batch.order import PART_FINISHED
+from mesos_actor.features.jobs.batch.output_names import (
     DISCARD,
     MAX_NAME_BYTES,
     earlier_name,
@@ -55,23 +52,32 @@ from ...jobs.batch.output_names import (
     pattern_error,
     split_pattern,
 )
-from ...jobs.batch.scheduler import with_changes
-from ...jobs.batch.state import BatchState
-from ...jobs.hosting.submission import Submission
-from ...jobs.report.origin import rerun_command
-from ...jobs.shell.lookup import read_log
-from ...jobs.shell.tasks import JobTarget, read_hosts, tasks_of_attempt
-from ...jobs.specs.jobs import BatchSpec, batch_spec
-from ...jobs.specs.placeholders import PLACEHOLDER
-from ...jobs.summary import AGAIN_LABEL, instance_of, is_over
-from .copying import copy_files, copy_out
-from .deliveries import Deliveries
-from .kept_files import find_removals, report_fetched
-from .partial_copies import PREFIX, check_name, incomplete_origin, marked_incomplete, short_digest
+from mesos_actor.features.jobs.batch.scheduler import with_changes
+from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.report.origin import rerun_command
+from mesos_actor.features.jobs.shell.lookup import read_log
+from mesos_actor.features.jobs.shell.tasks import JobTarget, read_hosts, tasks_of_attempt
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
+from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, instance_of, is_over
+from mesos_actor.protocol.direct_output import MAX_NOTE_BYTES, parse_note
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.ids import Address, id_number, is_sidecar
+from mesos_actor.protocol.messages.containers import STREAMS
+from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
+from mesos_actor.protocol.messages.values import DirectOutput
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.runtime.agent_client import ResultLost, SandboxClient
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.direct_output import is_output_of
+from mesos_actor.runtime.fan_out import TASKS_AT_ONCE, await_turn
+from mesos_actor.runtime.progress import tell
+from mesos_actor.runtime.read_ahead import fan_out_reads
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
-    from ....protocol.rows.tasks import LocatedTask, TaskRow
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
 
 
 BATCH_FILE = "batch"

@@ -16,10 +16,10 @@ from pathlib import Path
 from string import Template
 from typing import Any, NamedTuple
 
-from ....protocol.errors import InvalidInput
-from ...jobs.specs.dependencies import Dependency
-from ...jobs.specs.jobs import BatchSpec, TaskSpec
-from ...jobs.specs.placeholders import PLACEHOLDER, fill, values_of
+from mesos_actor.features.jobs.specs.dependencies import Dependency
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
+from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER, fill, values_of
+from mesos_actor.protocol.errors import InvalidInput
 
 _STDIN = "/dev/stdin"
 _SHELL_WORD = re.compile(r"""(>\s*)?((?:'[^']*'|"[^"]*"|[^\s'"<>|&;()`])+)""")

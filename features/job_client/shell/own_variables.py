@@ -7,14 +7,14 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
-from ....protocol import passed_variables
-from ....protocol.environment import OF_AN_MPI_RANK, OF_THREADS, RESERVED
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Role
-from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, SecretValue
-from ....runtime.client import new_id
-from ....runtime.connection import Connection
-from ....runtime.progress import tell
+from mesos_actor.protocol import passed_variables
+from mesos_actor.protocol.environment import OF_AN_MPI_RANK, OF_THREADS, RESERVED
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.access import MAX_SECRET_BYTES, PutSecret, SecretValue
+from mesos_actor.runtime.client import new_id
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import tell
 
 ALL = ""
 """Stands for `--env-all` among the names."""

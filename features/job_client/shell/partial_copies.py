@@ -18,9 +18,9 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
-from ....protocol.errors import MesosActorError
-from ....protocol.messages.containers import FileData, ReadFile
-from ....runtime.read_ahead import WholeFile
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.messages.containers import FileData, ReadFile
+from mesos_actor.runtime.read_ahead import WholeFile
 
 PREFIX = ".mesos-actor-"
 PACK_IT = "to get it all the same, let the task pack it with tar"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ....protocol.durations import duration_ms
-from ....protocol.errors import InvalidInput
-from ....protocol.resources.bundle import Resources
-from ....protocol.resources.text import SIZED_NAMES, amount_text, milli_of
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.text import SIZED_NAMES, amount_text, milli_of
 
 
 def format_amounts(numbers: Mapping[str, float]) -> str:

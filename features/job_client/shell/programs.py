@@ -6,21 +6,21 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from ....actors.built_in_framework import BuiltInFramework
-from ....protocol import releases
-from ....protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
-from ....protocol.errors import InvalidInput
-from ....protocol.validation.workdirs import WorkdirName
-from ....runtime.connection import Connection
-from ....runtime.logs import Log
-from ....runtime.progress import notices_to
-from ...jobs.specs.entrances import Entrance
-from ...jobs.specs.fields import archives_in
-from ...jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec
-from ...jobs.specs.options import STAND_IN, batch_of, check_options, errors_by_option, with_options
-from .admission import admit
-from .image_pins import ImagePins
-from .local_files import checked_batch, with_local_files
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.features.job_client.shell.admission import admit
+from mesos_actor.features.job_client.shell.image_pins import ImagePins
+from mesos_actor.features.job_client.shell.local_files import checked_batch, with_local_files
+from mesos_actor.features.jobs.specs.entrances import Entrance
+from mesos_actor.features.jobs.specs.fields import archives_in
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec
+from mesos_actor.features.jobs.specs.options import STAND_IN, batch_of, check_options, errors_by_option, with_options
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.validation.workdirs import WorkdirName
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.progress import notices_to
 
 TIMEOUT_S = 30.0
 """How long a request waits for a leading master."""

@@ -20,8 +20,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from ....protocol.errors import InvalidInput
-from .mirrors import find_mirror, hide_passwords
+from mesos_actor.features.job_client.shell.mirrors import find_mirror, hide_passwords
+from mesos_actor.protocol.errors import InvalidInput
 
 PYLOCK = "# pylock.toml\n"
 MAX_FILES = 100

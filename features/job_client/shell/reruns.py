@@ -17,33 +17,48 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from ....protocol.durations import duration_ms
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import id_number
-from ....protocol.passed_variables import missing_options
-from ....protocol.validation.workdirs import WorkdirName
-from ....runtime.connection import Connection
-from ....runtime.progress import tell
-from ...jobs.batch.checkpoints import inherited_records
-from ...jobs.batch.scheduler import with_changes
-from ...jobs.batch.state import BatchState
-from ...jobs.cron import SCHEDULED_TIME
-from ...jobs.shell.lookup import attempts_of, latest_run, without_skipped
-from ...jobs.specs.fields import CHANGEABLE_KEYS, archives_in, index_texts, workdirs_in
-from ...jobs.specs.jobs import BatchSpec, batch_spec
-from ...jobs.specs.placeholders import fill, values_of
-from ...jobs.specs.task_shape import CarriedFile
-from ...jobs.summary import COMMIT_LABEL, CRON_LABEL, has_ended, short_commit, state_of, submitted_kind
-from ...results.shell.sending import find_workdir
-from ..rerun_plan import NOTHING_LEFT, Attempt, RerunPlan, Selection, parse_selection, plan_rerun, selection_text
-from . import jobs, own_variables
-from .batches import Draft
-from .local_files import has_changed
-from .output_files import lost_instances
-from .workdirs import with_workdirs
+from mesos_actor.features.job_client.rerun_plan import (
+    NOTHING_LEFT,
+    Attempt,
+    RerunPlan,
+    Selection,
+    parse_selection,
+    plan_rerun,
+    selection_text,
+)
+from mesos_actor.features.job_client.shell import jobs, own_variables
+from mesos_actor.features.job_client.shell.batches import Draft
+from mesos_actor.features.job_client.shell.local_files import has_changed
+from mesos_actor.features.job_client.shell.output_files import lost_instances
+from mesos_actor.features.job_client.shell.workdirs import with_workdirs
+from mesos_actor.features.jobs.batch.checkpoints import inherited_records
+from mesos_actor.features.jobs.batch.scheduler import with_changes
+from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.features.jobs.cron import SCHEDULED_TIME
+from mesos_actor.features.jobs.shell.lookup import attempts_of, latest_run, without_skipped
+from mesos_actor.features.jobs.specs.fields import CHANGEABLE_KEYS, archives_in, index_texts, workdirs_in
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
+from mesos_actor.features.jobs.specs.placeholders import fill, values_of
+from mesos_actor.features.jobs.specs.task_shape import CarriedFile
+from mesos_actor.features.jobs.summary import (
+    COMMIT_LABEL,
+    CRON_LABEL,
+    has_ended,
+    short_commit,
+    state_of,
+    submitted_kind,
+)
+from mesos_actor.features.results.shell.sending import find_workdir
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.passed_variables import missing_options
+from mesos_actor.protocol.validation.workdirs import WorkdirName
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import tell
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 Table = dict[str, Any]
 INNER_TABLES = ("init", "sidecar")

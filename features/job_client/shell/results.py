@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ....actors.problems.problem import named
-from ....protocol.errors import MesosActorError, Unavailable
-from ....protocol.ids import id_error
-from ....runtime.agent_client import SandboxClient, check_path
-from ....runtime.client import Client
-from ....runtime.fan_out import await_turn
-from ....runtime.progress import tell
-from ....runtime.read_ahead import fan_out_reads
-from ...jobs.shell.results import MAX_NAMED, find_result_tasks
-from ...jobs.shell.tasks import JobTarget
-from .copying import copy_out
-from .partial_copies import check_name
+from mesos_actor.actors.problems.problem import named
+from mesos_actor.features.job_client.shell.copying import copy_out
+from mesos_actor.features.job_client.shell.partial_copies import check_name
+from mesos_actor.features.jobs.shell.results import MAX_NAMED, find_result_tasks
+from mesos_actor.features.jobs.shell.tasks import JobTarget
+from mesos_actor.protocol.errors import MesosActorError, Unavailable
+from mesos_actor.protocol.ids import id_error
+from mesos_actor.runtime.agent_client import SandboxClient, check_path
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.fan_out import await_turn
+from mesos_actor.runtime.progress import tell
+from mesos_actor.runtime.read_ahead import fan_out_reads
 
 
 async def copy_from_job(

@@ -6,18 +6,18 @@ import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ....protocol import instructions
-from ....protocol.durations import duration_ms
-from ....protocol.errors import MesosActorError
-from ....protocol.ids import id_number
-from ....runtime.connection import Connection
-from ....runtime.progress import activity, tell
-from ...jobs.shell.names import find_live_job
-from ...jobs.summary import kind_of
-from . import jobs
+from mesos_actor.features.job_client.shell import jobs
+from mesos_actor.features.jobs.shell.names import find_live_job
+from mesos_actor.features.jobs.summary import kind_of
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import activity, tell
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 LOOK_AGAIN_S = 0.5
 """Polling interval while waiting for an update."""

@@ -10,11 +10,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ....protocol.errors import InvalidInput
-from ...jobs.hosting.submission import check_record_size
-from ...jobs.specs.fields import nearest
-from ...jobs.specs.services import ServiceSpec, service_spec
-from .job_file import JobFile
+from mesos_actor.features.job_client.shell.job_file import JobFile
+from mesos_actor.features.jobs.hosting.submission import check_record_size
+from mesos_actor.features.jobs.specs.fields import nearest
+from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
+from mesos_actor.protocol.errors import InvalidInput
 
 
 class Definition(NamedTuple):

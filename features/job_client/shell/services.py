@@ -6,31 +6,31 @@ import json
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from ....actors.problems.problem import counted, named
-from ....protocol import instructions
-from ....protocol.errors import InvalidInput, Unavailable
-from ....runtime.connection import Connection
-from ....runtime.progress import tell
-from ...jobs.hosting.submission import Submission
-from ...jobs.shell.names import the_only
-from ...jobs.specs.entrances import SERVICE
-from ...jobs.specs.services import ServiceSpec, service_spec
-from . import advice, jobs
-from .admission import admit
-from .image_pins import ImagePins
-from .rollouts import (
+from mesos_actor.actors.problems.problem import counted, named
+from mesos_actor.features.job_client.shell import advice, jobs
+from mesos_actor.features.job_client.shell.admission import admit
+from mesos_actor.features.job_client.shell.image_pins import ImagePins
+from mesos_actor.features.job_client.shell.rollouts import (
     WantedVersion,
     instruct_service,
     live_services,
     tell_if_scaled_to_zero,
     wait_until_updated,
 )
-from .service_file import Definition, located, read_services
+from mesos_actor.features.job_client.shell.service_file import Definition, located, read_services
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.shell.names import the_only
+from mesos_actor.features.jobs.specs.entrances import SERVICE
+from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import tell
 
 if TYPE_CHECKING:
-    from ....protocol.rows import JsonObject
-    from ....protocol.rows.jobs import Applied, JobRow
-    from .job_file import JobFile
+    from mesos_actor.features.job_client.shell.job_file import JobFile
+    from mesos_actor.protocol.rows import JsonObject
+    from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 
 def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: bool, dry_run: bool) -> Iterator[Applied]:

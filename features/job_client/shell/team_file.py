@@ -13,19 +13,24 @@ from typing import Any
 
 import msgspec
 
-from ....protocol.access import GROUP_PREFIX, is_group
-from ....protocol.durations import exact_text
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Principal, Role
-from ....protocol.messages.access import AccessRule, AccessTable, Teams
-from ....protocol.messages.bounds import MAX_FEW
-from ....protocol.messages.quotas import Quota, TimeLimit
-from ....protocol.resources.bundle import MILLI
-from ....protocol.validation.access import check_rule, make_teams, teams_error, weight_error
-from ....protocol.validation.quotas import INVALID, lineage, quota_error, update_error
-from ....protocol.validation.time_limits import time_limits_error
-from ...jobs.specs.conversion import convert
-from .policy_text import format_amounts, parse_amounts, parse_limit_ms, parse_weight
+from mesos_actor.features.job_client.shell.policy_text import (
+    format_amounts,
+    parse_amounts,
+    parse_limit_ms,
+    parse_weight,
+)
+from mesos_actor.features.jobs.specs.conversion import convert
+from mesos_actor.protocol.access import GROUP_PREFIX, is_group
+from mesos_actor.protocol.durations import exact_text
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Principal, Role
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable, Teams
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.quotas import Quota, TimeLimit
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.validation.access import check_rule, make_teams, teams_error, weight_error
+from mesos_actor.protocol.validation.quotas import INVALID, lineage, quota_error, update_error
+from mesos_actor.protocol.validation.time_limits import time_limits_error
 
 QUOTA_KEYS = {"guarantee": "guarantees", "limit": "limits", "each_user": "user_limits"}
 TIME_KEYS = {"default_time": "default_ms", "max_time": "max_ms", "idle_limit": "idle_ms"}

@@ -8,19 +8,24 @@ from collections.abc import Iterable, Iterator
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.access import AGENT_USER, GROUP_PREFIX, Access, is_group
-from ....protocol.errors import InvalidInput, MesosActorError
-from ....protocol.ids import Principal, Role
-from ....protocol.messages.access import AccessRule, AccessTable, ApplyTeams, Teams
-from ....protocol.ownership import JOB_PRINCIPAL, TRUSTED
-from ....protocol.rows.jobs import Applied
-from ....protocol.validation.access import changed_table, digest_of, quota_changes
-from ....protocol.validation.quotas import INVALID
-from ....runtime.connection import Connection, new_id
-from ....runtime.progress import tell
-from .access_warnings import find_losses, find_orphans, require_consent, warn_of_agents
-from .job_file import JobFile
-from .team_file import format_difference, read_teams
+from mesos_actor.features.job_client.shell.access_warnings import (
+    find_losses,
+    find_orphans,
+    require_consent,
+    warn_of_agents,
+)
+from mesos_actor.features.job_client.shell.job_file import JobFile
+from mesos_actor.features.job_client.shell.team_file import format_difference, read_teams
+from mesos_actor.protocol.access import AGENT_USER, GROUP_PREFIX, Access, is_group
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError
+from mesos_actor.protocol.ids import Principal, Role
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ApplyTeams, Teams
+from mesos_actor.protocol.ownership import JOB_PRINCIPAL, TRUSTED
+from mesos_actor.protocol.rows.jobs import Applied
+from mesos_actor.protocol.validation.access import changed_table, digest_of, quota_changes
+from mesos_actor.protocol.validation.quotas import INVALID
+from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.progress import tell
 
 
 def ask_teams(cluster: Connection) -> Teams:

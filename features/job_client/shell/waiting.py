@@ -9,18 +9,18 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from ....protocol.durations import FAILOVER_TIMEOUT_S
-from ....protocol.messages.jobs import OUTPUT_LABEL
-from ....protocol.task_state import SUSPENDED
-from ....runtime.client import Client
-from ....runtime.connection import Connection
-from ....runtime.progress import tell
-from ...jobs.shell.lookup import attempts_of, latest_run, without_skipped
-from ...jobs.shell.names import find_job
-from ...jobs.summary import away_s, away_text, is_over
+from mesos_actor.features.jobs.shell.lookup import attempts_of, latest_run, without_skipped
+from mesos_actor.features.jobs.shell.names import find_job
+from mesos_actor.features.jobs.summary import away_s, away_text, is_over
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
+from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
+from mesos_actor.protocol.task_state import SUSPENDED
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import tell
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 FETCH_S = 10.0
 """How often the output files of a batch that still runs are fetched."""
@@ -134,6 +134,6 @@ class _JobWatcher:
     def _fetch(self, cluster: Connection, attempts: list[JobRow]) -> bool:
         if not any(OUTPUT_LABEL in attempt["labels"] for attempt in attempts):
             return True
-        from .output_files import fetch
+        from mesos_actor.features.job_client.shell.output_files import fetch
 
         return cluster.call(partial(fetch, attempts=attempts, output_dir=self._output_dir))

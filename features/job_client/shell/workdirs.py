@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ....protocol.errors import InvalidInput
-from ....protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WorkdirName
-from ....runtime.connection import Connection
-from ....runtime.progress import tell
-from ...jobs.specs.fields import TABLES_WITH_WORKDIRS, stored_files_in, workdirs_in
-from ...jobs.summary import COMMIT_LABEL
+from mesos_actor.features.jobs.specs.fields import TABLES_WITH_WORKDIRS, stored_files_in, workdirs_in
+from mesos_actor.features.jobs.summary import COMMIT_LABEL
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WorkdirName
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import tell
 
 MAX_FOLDERS = MAX_WORKDIRS_PER_JOB // 2
 """A service that is being updated needs those of two versions."""
@@ -27,14 +27,14 @@ def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: b
         )
 
     if any(stored_files_in(job)):
-        from .large_files import with_sent_files
+        from mesos_actor.features.job_client.shell.large_files import with_sent_files
 
         job = with_sent_files(cluster, role, job, MAX_FOLDERS - len(paths), dry_run=dry_run)
     if not paths:
         return job
 
-    from ...results.shell.packing import Folder
-    from ...results.shell.sending import claim_workdir, send_folder
+    from mesos_actor.features.results.shell.packing import Folder
+    from mesos_actor.features.results.shell.sending import claim_workdir, send_folder
 
     folders = {path: Folder(path) for path in paths if not WorkdirName.parse(path)}
     names = {path: claim_workdir(cluster, role, path) for path in paths if path not in folders}
@@ -47,7 +47,7 @@ def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: b
 def commit_labels(job: Table, earlier_commit: str = "") -> dict[str, str]:
     """Return the label with the git commit of a job's folders, if they agree on one. `job` names the folders as its
     user does, and those that were sent before are of `earlier_commit`."""
-    from ...results.shell.packing import read_commit
+    from mesos_actor.features.results.shell.packing import read_commit
 
     commits = {earlier_commit if WorkdirName.parse(path) else read_commit(path) for path in set(workdirs_in(job))}
     if "" in commits or len({commit.partition("+")[0] for commit in commits}) != 1:

@@ -13,15 +13,23 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.ids import AgentId
-from ....protocol.messages.values import Status
-from ....protocol.ownership import DRAIN, EVICTORS
-from ....protocol.task_state import Notice, Reason, TaskState
-from ....protocol.validation.hosts import MAX_CUT_OFFS
-from ..lost_hosts import FORGIVE_US, LostHosts, after_running, are_too_many, give_up_text, is_host_lost, with_host
+from mesos_actor.features.jobs.lost_hosts import (
+    FORGIVE_US,
+    LostHosts,
+    after_running,
+    are_too_many,
+    give_up_text,
+    is_host_lost,
+    with_host,
+)
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.ownership import DRAIN, EVICTORS
+from mesos_actor.protocol.task_state import Notice, Reason, TaskState
+from mesos_actor.protocol.validation.hosts import MAX_CUT_OFFS
 
 if TYPE_CHECKING:  # reading records needs no specs
-    from ..specs.jobs import TaskSpec
+    from mesos_actor.features.jobs.specs.jobs import TaskSpec
 
 LOST = frozenset(
     {TaskState.DROPPED, TaskState.GONE, TaskState.GONE_BY_OPERATOR, TaskState.UNKNOWN, TaskState.UNREACHABLE}

@@ -5,14 +5,14 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.durations import exact_text
-from ....protocol.messages.checkpoints import Finding
-from .attempts import REFUSED, InstanceRecord
-from .checkpoints import QUERY_PREFIX
-from .group import BatchGroup
-from .order import OVER
-from .records import Instance
-from .state import BatchState
+from mesos_actor.features.jobs.batch.attempts import REFUSED, InstanceRecord
+from mesos_actor.features.jobs.batch.checkpoints import QUERY_PREFIX
+from mesos_actor.features.jobs.batch.group import BatchGroup
+from mesos_actor.features.jobs.batch.order import OVER
+from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.protocol.durations import exact_text
+from mesos_actor.protocol.messages.checkpoints import Finding
 
 MAX_QUESTIONS = 50
 """In one round. The other lines are asked about in the next rounds."""

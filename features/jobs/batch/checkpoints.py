@@ -14,17 +14,17 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId
-from ....protocol.messages.values import Status
-from ....protocol.messages.values.commands import Checkpoint, ExpectedPart
-from ....protocol.task_state import Reason, TaskState
-from .attempts import may_have_written
-from .group import BatchGroup
-from .records import Instance
+from mesos_actor.features.jobs.batch.attempts import may_have_written
+from mesos_actor.features.jobs.batch.group import BatchGroup
+from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.messages.values.commands import Checkpoint, ExpectedPart
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 if TYPE_CHECKING:
-    from ....protocol.messages.checkpoints import Finding
+    from mesos_actor.protocol.messages.checkpoints import Finding
 
 PREFIX = "checkpoint/"
 """Followed by `GROUP/INDEX`: the record key of a `Lineage`. A gang's has the index 0."""

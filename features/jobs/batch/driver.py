@@ -9,20 +9,20 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from ....actors.constraints import Constraint, is_one_per_agent, with_constraints
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import FrameworkId, Role
-from ....protocol.messages.jobs import WORKERS_LABEL
-from ....protocol.messages.scheduler import OperationResult
-from ....protocol.messages.values import Demand
-from ....protocol.resources.bundle import port_resources
-from ..hosting.submission import Submission
-from ..service.scheduler import Service
-from ..specs.jobs import BatchSpec
-from ..specs.services import service_spec
-from ..specs.workers import worker_specs, worker_table
-from .pending import PendingQueue
-from .scheduler import Batch
+from mesos_actor.actors.constraints import Constraint, is_one_per_agent, with_constraints
+from mesos_actor.features.jobs.batch.pending import PendingQueue
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.features.jobs.specs.services import service_spec
+from mesos_actor.features.jobs.specs.workers import worker_specs, worker_table
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId, Role
+from mesos_actor.protocol.messages.jobs import WORKERS_LABEL
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.resources.bundle import port_resources
 
 SERVICES = "services"
 """The timer that repeats a submission, and the key of the ids of the services that exist."""

@@ -17,27 +17,27 @@ from typing import Any, ClassVar
 
 from msgspec.structs import replace
 
-from ....actors.built_in_framework import BuiltInFramework
-from ....actors.constraints import with_constraints
-from ....actors.framework import DEFAULT_REFUSE_S
-from ....protocol import instructions, releases
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import FrameworkId, OperationId, Role, TaskId, is_sidecar
-from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
-from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
-from ....protocol.messages.clients import QueryResult
-from ....protocol.messages.scheduler import WARN_FIRST, Instruction
-from ....protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
-from ....protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
-from ..placement import HostPorts
-from ..specs.jobs import BatchSpec, TaskSpec
-from ..specs.sidecars import launches
-from .checkpoints import QUERY_PREFIX
-from .group import BatchGroup
-from .identity import identity_of, with_nice
-from .pending import PendingQueue
-from .records import Instance
-from .state import MAX_UNCONFIRMED, BatchState
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.actors.constraints import with_constraints
+from mesos_actor.actors.framework import DEFAULT_REFUSE_S
+from mesos_actor.features.jobs.batch.checkpoints import QUERY_PREFIX
+from mesos_actor.features.jobs.batch.group import BatchGroup
+from mesos_actor.features.jobs.batch.identity import identity_of, with_nice
+from mesos_actor.features.jobs.batch.pending import PendingQueue
+from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.batch.state import MAX_UNCONFIRMED, BatchState
+from mesos_actor.features.jobs.placement import HostPorts
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
+from mesos_actor.features.jobs.specs.sidecars import launches
+from mesos_actor.protocol import instructions, releases
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId, OperationId, Role, TaskId, is_sidecar
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
+from mesos_actor.protocol.messages.bounds import MAX_SHAPES_PER_ROLE
+from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.scheduler import WARN_FIRST, Instruction
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
+from mesos_actor.protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
 
 DECLARE = "declare"
 """The timer that declares the demand."""
@@ -388,8 +388,8 @@ class Engine(BuiltInFramework):
 
     def _ask_about_checkpoints(self) -> None:
         # Most jobs have no checkpoint, and `run` must start quickly.
-        from ....protocol.messages.checkpoints import QUERY
-        from . import checkpoint_waits
+        from mesos_actor.features.jobs.batch import checkpoint_waits
+        from mesos_actor.protocol.messages.checkpoints import QUERY
 
         for query_id, match in checkpoint_waits.next_questions(self.state, self.roles[0]).items():
             self.query(QUERY, match, query_id)
@@ -404,7 +404,7 @@ class Engine(BuiltInFramework):
             return False
 
         if result.rows:
-            from . import checkpoint_waits
+            from mesos_actor.features.jobs.batch import checkpoint_waits
 
             checkpoint_waits.apply_finding(self.state, result.operation_id, result.rows[0], self.now_s)
             self._persist_changes()

@@ -9,22 +9,22 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from ....actors.constraints import Constraint, is_one_per_agent
-from ....protocol.durations import duration_ms
-from ....protocol.environment import INDEX
-from ....protocol.ids import AgentId, Role, TaskId
-from ....protocol.messages.values import Command, Demand, LimitWarning, Offer, Status, Task, TaskLimits
-from ....protocol.messages.values.commands import Checkpoint
-from ....protocol.priorities import EXCLUSIVE_LABEL
-from ....protocol.resources.bundle import Resources, port_resources
-from ....protocol.validation.time_limits import task_size
-from ..placement import borrowing_refusal, fill, listed
-from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
-from ..specs.dependencies import FINISHED, SAME_INDEX, Dependency
-from ..specs.jobs import TaskSpec
-from ..summary import task_id_of
-from .attempts import AttemptEnd
-from .queue_sizer import QueueSizer
+from mesos_actor.actors.constraints import Constraint, is_one_per_agent
+from mesos_actor.features.jobs.batch.attempts import AttemptEnd
+from mesos_actor.features.jobs.batch.queue_sizer import QueueSizer
+from mesos_actor.features.jobs.placement import borrowing_refusal, fill, listed
+from mesos_actor.features.jobs.scoring import EXTRA_CANDIDATES, SPREAD, Placement
+from mesos_actor.features.jobs.specs.dependencies import FINISHED, SAME_INDEX, Dependency
+from mesos_actor.features.jobs.specs.jobs import TaskSpec
+from mesos_actor.features.jobs.summary import task_id_of
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.environment import INDEX
+from mesos_actor.protocol.ids import AgentId, Role, TaskId
+from mesos_actor.protocol.messages.values import Command, Demand, LimitWarning, Offer, Status, Task, TaskLimits
+from mesos_actor.protocol.messages.values.commands import Checkpoint
+from mesos_actor.protocol.priorities import EXCLUSIVE_LABEL
+from mesos_actor.protocol.resources.bundle import Resources, port_resources
+from mesos_actor.protocol.validation.time_limits import task_size
 
 RESTART_COUNT = "MESOS_ACTOR_RESTART_COUNT"
 """How often the instance has run before; absent in its first run."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ....actors.framework_identity import FrameworkIdentity
-from ....protocol import releases
-from ....protocol.durations import duration_ms
-from ....protocol.labels import NICE_LABEL
-from ....protocol.messages.values import FrameworkInfo
-from ..specs.jobs import BatchSpec
-from ..summary import JOINED_LABEL
+from mesos_actor.actors.framework_identity import FrameworkIdentity
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.features.jobs.summary import JOINED_LABEL
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.labels import NICE_LABEL
+from mesos_actor.protocol.messages.values import FrameworkInfo
 
 
 def identity_of(spec: BatchSpec) -> FrameworkIdentity:

@@ -13,9 +13,9 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.clients import QueryResult
-from ..specs.jobs import BatchSpec, TaskSpec
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.clients import QueryResult
 
 HOMES = "volume-homes"
 """The record key of `VolumeHomes`."""

@@ -25,18 +25,26 @@ from itertools import chain, filterfalse
 
 from msgspec.structs import replace
 
-from ....protocol.ids import FrameworkId, TaskId, id_number
-from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
-from ....protocol.messages.values import Status
-from ....protocol.task_state import CANCELLED, state_of_outcome
-from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
-from ..specs.jobs import BatchSpec
-from .attempts import InstanceRecord, after_end, end_of
-from .checkpoints import Lineages, head_of
-from .group import TRIAL_INSTANCES, BatchGroup
-from .observer import Observer
-from .pending import PendingQueues
-from .records import END, Instance, Records, read_leftovers
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord, after_end, end_of
+from mesos_actor.features.jobs.batch.checkpoints import Lineages, head_of
+from mesos_actor.features.jobs.batch.group import TRIAL_INSTANCES, BatchGroup
+from mesos_actor.features.jobs.batch.observer import Observer
+from mesos_actor.features.jobs.batch.pending import PendingQueues
+from mesos_actor.features.jobs.batch.records import END, Instance, Records, read_leftovers
+from mesos_actor.features.jobs.specs.dependencies import (
+    ENDED,
+    FAILED,
+    FINISHED,
+    SAME_INDEX,
+    SKIPPED,
+    Dependency,
+    verdict,
+)
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.protocol.ids import FrameworkId, TaskId, id_number
+from mesos_actor.protocol.messages.bounds import MAX_SHAPES_PER_ROLE
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import CANCELLED, state_of_outcome
 
 OVER = frozenset({"done", "failed", "skipped", "cancelled"})
 """States of an instance that is not run again."""

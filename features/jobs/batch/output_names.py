@@ -11,9 +11,9 @@ import re
 from collections.abc import Mapping
 from typing import Literal
 
-from ....protocol.ids import id_number
-from ....protocol.messages.values import OutputFile
-from ..specs.placeholders import PLACEHOLDER, values_of
+from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER, values_of
+from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.messages.values import OutputFile
 
 LETTERS = {"a": "index", "A": "framework", "j": "framework", "t": "task", "x": "group"}
 OF_EACH = frozenset("at")

@@ -8,8 +8,8 @@ from collections.abc import Hashable
 from itertools import islice
 from operator import attrgetter
 
-from .group import BatchGroup
-from .queue_sizer import QueueSizer
+from mesos_actor.features.jobs.batch.group import BatchGroup
+from mesos_actor.features.jobs.batch.queue_sizer import QueueSizer
 
 _RANK = attrgetter("rank")
 

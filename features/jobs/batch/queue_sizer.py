@@ -10,10 +10,10 @@ from collections.abc import Sequence
 
 import msgspec
 
-from ....protocol.ids import TaskId
-from ....protocol.messages.values import Offer, Status, Task
-from ....protocol.task_state import TERMINAL, Source, TaskState
-from ....protocol.validation.task_queue import MAX_QUEUED_INDEXES
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.values import Offer, Status, Task
+from mesos_actor.protocol.task_state import TERMINAL, Source, TaskState
+from mesos_actor.protocol.validation.task_queue import MAX_QUEUED_INDEXES
 
 QUEUE_S = 0.5
 """The intended time for a task and its queue, after which their resources are offered again."""

@@ -10,28 +10,28 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol import instructions
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import FrameworkId, TaskId, id_number
-from ....protocol.messages.bounds import MAX_FEW
-from ....protocol.messages.clients import QueryResult
-from ....protocol.messages.jobs import Restore
-from ....protocol.messages.values import Demand, Status
-from ....protocol.task_state import CANCELLED, HELD_BY_RESTORE, TaskState
-from ..specs.jobs import BatchSpec
-from ..summary import is_over
-from . import mounts
-from .attempts import AttemptEnd
-from .checkpoint_waits import describe_wait
-from .engine import Engine, changed_spec, split_changes
-from .group import BatchGroup
-from .identity import identity_of
-from .order import UNSEEN
-from .records import CHANGES
-from .state import NewerAttempt
+from mesos_actor.features.jobs.batch import mounts
+from mesos_actor.features.jobs.batch.attempts import AttemptEnd
+from mesos_actor.features.jobs.batch.checkpoint_waits import describe_wait
+from mesos_actor.features.jobs.batch.engine import Engine, changed_spec, split_changes
+from mesos_actor.features.jobs.batch.group import BatchGroup
+from mesos_actor.features.jobs.batch.identity import identity_of
+from mesos_actor.features.jobs.batch.order import UNSEEN
+from mesos_actor.features.jobs.batch.records import CHANGES
+from mesos_actor.features.jobs.batch.state import NewerAttempt
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.features.jobs.summary import is_over
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId, TaskId, id_number
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.jobs import Restore
+from mesos_actor.protocol.messages.values import Demand, Status
+from mesos_actor.protocol.task_state import CANCELLED, HELD_BY_RESTORE, TaskState
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 
 OUTCOME = "outcome"

@@ -24,21 +24,8 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from ....actors.constraints import Site, site_of
-from ....protocol import arrays
-from ....protocol.ids import AgentId, TaskId
-from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
-from ....protocol.messages.values import Launch, Offer, OutputFile, Status, Task
-from ....protocol.messages.values.commands import Checkpoint
-from ....protocol.resources.bundle import Resources
-from ....protocol.task_state import Source, TaskState, is_terminal
-from ....protocol.validation.task_queue import MAX_QUEUED_INDEXES, MAX_SLOTS, is_queue_drop, patterns_error
-from ..lost_hosts import without_host
-from ..scoring import Placement, Sites, has_zone
-from ..specs.jobs import BatchSpec
-from ..specs.sidecars import launches
-from ..summary import instance_of
-from .attempts import (
+from mesos_actor.actors.constraints import Site, site_of
+from mesos_actor.features.jobs.batch.attempts import (
     REFUSED,
     REQUEUE_LABEL,
     AttemptEnd,
@@ -51,12 +38,25 @@ from .attempts import (
     with_refusal,
     with_time_run,
 )
-from .checkpoints import SOURCE_LABEL, head_of
-from .group import TRIAL_INSTANCES, BatchGroup
-from .order import FAILURE, OVER, STOPPED, BatchOrder
-from .output_names import output_files, result_pattern
-from .pending import PendingQueue
-from .records import END, LEFTOVERS, Instance
+from mesos_actor.features.jobs.batch.checkpoints import SOURCE_LABEL, head_of
+from mesos_actor.features.jobs.batch.group import TRIAL_INSTANCES, BatchGroup
+from mesos_actor.features.jobs.batch.order import FAILURE, OVER, STOPPED, BatchOrder
+from mesos_actor.features.jobs.batch.output_names import output_files, result_pattern
+from mesos_actor.features.jobs.batch.pending import PendingQueue
+from mesos_actor.features.jobs.batch.records import END, LEFTOVERS, Instance
+from mesos_actor.features.jobs.lost_hosts import without_host
+from mesos_actor.features.jobs.scoring import Placement, Sites, has_zone
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.features.jobs.specs.sidecars import launches
+from mesos_actor.features.jobs.summary import instance_of
+from mesos_actor.protocol import arrays
+from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
+from mesos_actor.protocol.messages.values import Launch, Offer, OutputFile, Status, Task
+from mesos_actor.protocol.messages.values.commands import Checkpoint
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import Source, TaskState, is_terminal
+from mesos_actor.protocol.validation.task_queue import MAX_QUEUED_INDEXES, MAX_SLOTS, is_queue_drop, patterns_error
 
 _STILL_AWAY = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.GONE_BY_OPERATOR})
 """States of a task whose agent has not returned."""

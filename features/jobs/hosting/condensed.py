@@ -12,12 +12,12 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.jobs import StoredJob
-from ....protocol.messages.records import USER_KEY
-from ..batch.records import LEFTOVERS
-from .log import JobLog, chunks_of
-from .submission import Submission
+from mesos_actor.features.jobs.batch.records import LEFTOVERS
+from mesos_actor.features.jobs.hosting.log import JobLog, chunks_of
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.jobs import StoredJob
+from mesos_actor.protocol.messages.records import USER_KEY
 
 MAX_VALUES = 1_000_000
 """A submission with files and more values than this is left out. Decoding so many stops the master for 0.1 s."""

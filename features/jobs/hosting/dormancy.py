@@ -10,20 +10,20 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
-from ....actors.actor import SECOND_US, Context, handles
-from ....actors.composition import after_commit, after_refusal, on_event, timer
-from ....actors.leader_state.entries import FrameworkEntry
-from ....actors.leader_state.registry_client import Operation
-from ....actors.leader_term import LeaderTerm
-from ....actors.master_parts.offers import constraints_error
-from ....protocol.ids import FrameworkId, is_sidecar
-from ....protocol.messages.jobs import JobWait, ReportWait, is_batch
-from ....protocol.messages.registry import Committed, FrameworkRecord, ProposalRefused, SetJobWait
-from ....protocol.senders import Sender
-from ....protocol.task_state import TaskState
-from ....protocol.validation.rules import demands_error
-from .processes import SchedulerProcesses
-from .requests import Jobs
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import after_commit, after_refusal, on_event, timer
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.registry_client import Operation
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.offers import constraints_error
+from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
+from mesos_actor.features.jobs.hosting.requests import Jobs
+from mesos_actor.protocol.ids import FrameworkId, is_sidecar
+from mesos_actor.protocol.messages.jobs import JobWait, ReportWait, is_batch
+from mesos_actor.protocol.messages.registry import Committed, FrameworkRecord, ProposalRefused, SetJobWait
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.validation.rules import demands_error
 
 MAX_WRITES = 32
 """Waits that are being written at one time."""

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from ....actors.actor import Context, handles
-from ....actors.leader_state.entries import AgentEntry, FrameworkEntry
-from ....actors.leader_term import LeaderTerm
-from ....protocol.messages.scheduler import EditTaskTemplates, EditTemplates, OperationResult, TemplatesEdited
-from ....protocol.senders import Sender
-from ..service.state import part_of
-from ..service.template_edits import EDIT
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.jobs.service.state import part_of
+from mesos_actor.features.jobs.service.template_edits import EDIT
+from mesos_actor.protocol.messages.scheduler import EditTaskTemplates, EditTemplates, OperationResult, TemplatesEdited
+from mesos_actor.protocol.senders import Sender
 
 
 class EditRelay:

@@ -14,17 +14,25 @@ from typing import Protocol, runtime_checkable
 import msgspec
 from msgspec.structs import replace
 
-from ....actors.actor import SECOND_US, Actor, Context, Effect, Persist, Send, Stop, handles
-from ....actors.framework import Framework
-from ....actors.framework_parts.driver import FrameworkActor
-from ....actors.framework_parts.subscription import SUBSCRIPTION
-from ....protocol import instructions
-from ....protocol.backoff import Backoff
-from ....protocol.errors import MesosActorError, Unavailable
-from ....protocol.ids import Address, FrameworkId, Node, OperationId
-from ....protocol.messages.base import Message
-from ....protocol.messages.bounds import MAX_FEW, MAX_ID_CHARS
-from ....protocol.messages.jobs import (
+from mesos_actor.actors.actor import SECOND_US, Actor, Context, Effect, Persist, Send, Stop, handles
+from mesos_actor.actors.framework import Framework
+from mesos_actor.actors.framework_parts.driver import FrameworkActor
+from mesos_actor.actors.framework_parts.subscription import SUBSCRIPTION
+from mesos_actor.features.jobs.batch.checkpoint_waits import describe_wait
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.cron import Cron
+from mesos_actor.features.jobs.hosting.log import JobLog
+from mesos_actor.features.jobs.hosting.restored_updates import RestoredUpdates
+from mesos_actor.features.jobs.hosting.submission import Submission, read_state
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.errors import MesosActorError, Unavailable
+from mesos_actor.protocol.ids import Address, FrameworkId, Node, OperationId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_ID_CHARS
+from mesos_actor.protocol.messages.jobs import (
     EndsBeforeRestore,
     Fault,
     JobPage,
@@ -39,8 +47,8 @@ from ....protocol.messages.jobs import (
     StopScheduler,
     WriteJob,
 )
-from ....protocol.messages.records import USER_KEY, SubscriptionRecord, UserRecord
-from ....protocol.messages.scheduler import (
+from mesos_actor.protocol.messages.records import USER_KEY, SubscriptionRecord, UserRecord
+from mesos_actor.protocol.messages.scheduler import (
     Acknowledge,
     Decline,
     Instruction,
@@ -52,17 +60,9 @@ from ....protocol.messages.scheduler import (
     Subscribe,
     Update,
 )
-from ....protocol.messages.values import Status
-from ....protocol.senders import Sender
-from ....protocol.task_state import HELD_BY_RESTORE, state_of_outcome
-from ..batch.checkpoint_waits import describe_wait
-from ..batch.scheduler import Batch
-from ..cron import Cron
-from ..service.scheduler import Service
-from ..service.state import ServiceState
-from .log import JobLog
-from .restored_updates import RestoredUpdates
-from .submission import Submission, read_state
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import HELD_BY_RESTORE, state_of_outcome
 
 MAX_PENDING = 5
 """Lines of a batch whose waiting instances are described."""

@@ -13,8 +13,8 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_CHUNKS
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_CHUNKS
 
 BEGINS = 1
 ENDS = 2

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ....actors.actor import Context
-from ....actors.composition import on_event
-from ....actors.inspection.queries import Candidate, View, number_position
-from ....actors.leader_term import LeaderTerm
-from ....protocol.ids import local
-from ....protocol.messages.jobs import SendNotice
-from ....protocol.messages.registry import ClusterRecords, Command, FrameworkRecord, RemoveFramework
-from ..specs.notify import NOTIFY_LABEL, NOTIFY_QUERY, are_addresses
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.composition import on_event
+from mesos_actor.actors.inspection.queries import Candidate, View, number_position
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.jobs.specs.notify import NOTIFY_LABEL, NOTIFY_QUERY, are_addresses
+from mesos_actor.protocol.ids import local
+from mesos_actor.protocol.messages.jobs import SendNotice
+from mesos_actor.protocol.messages.registry import ClusterRecords, Command, FrameworkRecord, RemoveFramework
 
 PORT = local("notices")
 

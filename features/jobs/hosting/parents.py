@@ -9,16 +9,16 @@
 
 from __future__ import annotations
 
-from ....actors.actor import Context
-from ....actors.composition import on_event, timer
-from ....actors.leader_state.entries import FrameworkEntry
-from ....actors.leader_term import LeaderTerm
-from ....actors.master_parts.reconciliation import patience_ms
-from ....actors.scheduling import SchedulingState, workers_of
-from ....protocol.ids import AgentId, FrameworkId, id_number
-from ....protocol.messages.jobs import PARENT_LABEL
-from ....protocol.messages.registry import RemoveFramework
-from ....protocol.task_state import CANCELLED
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.reconciliation import patience_ms
+from mesos_actor.actors.scheduling import SchedulingState, workers_of
+from mesos_actor.protocol.ids import AgentId, FrameworkId, id_number
+from mesos_actor.protocol.messages.jobs import PARENT_LABEL
+from mesos_actor.protocol.messages.registry import RemoveFramework
+from mesos_actor.protocol.task_state import CANCELLED
 
 CHECK_US = 500_000
 MAX_REMOVALS = 100

@@ -16,12 +16,12 @@ from dataclasses import dataclass, field
 from itertools import cycle
 from typing import NamedTuple
 
-from ....actors.actor import SECOND_US, Context, handles
-from ....actors.composition import on_event, timer
-from ....actors.leader_state.entries import FrameworkEntry
-from ....actors.leader_term import LeaderTerm
-from ....protocol.ids import Address, FrameworkId, Principal, address, local, node_of
-from ....protocol.messages.jobs import (
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.protocol.ids import Address, FrameworkId, Principal, address, local, node_of
+from mesos_actor.protocol.messages.jobs import (
     AssignJobs,
     JobKind,
     PollJobs,
@@ -30,8 +30,8 @@ from ....protocol.messages.jobs import (
     StopSchedulers,
     scheduler_mailbox,
 )
-from ....protocol.ownership import SCHEDULERS_PRINCIPAL, TRUSTED
-from ....protocol.senders import Sender
+from mesos_actor.protocol.ownership import SCHEDULERS_PRINCIPAL, TRUSTED
+from mesos_actor.protocol.senders import Sender
 
 PORT = local("schedulers")
 SHARED_PROCESSES = 2

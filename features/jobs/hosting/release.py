@@ -6,17 +6,17 @@ when it reads its log, so a release starts the schedulers anew.
 
 from __future__ import annotations
 
-from ....actors.actor import Context, handles
-from ....actors.composition import after_commit
-from ....actors.leader_state.entries import FrameworkEntry
-from ....actors.leader_state.registry_client import Operation, request_of
-from ....actors.leader_term import LeaderTerm
-from ....protocol.ids import Address
-from ....protocol.messages.clients import ReleaseRestored
-from ....protocol.messages.jobs import is_batch
-from ....protocol.messages.registry import Committed, EndRestoreHold
-from ....protocol.senders import Sender
-from .processes import SchedulerProcesses
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.registry_client import Operation, request_of
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.clients import ReleaseRestored
+from mesos_actor.protocol.messages.jobs import is_batch
+from mesos_actor.protocol.messages.registry import Committed, EndRestoreHold
+from mesos_actor.protocol.senders import Sender
 
 
 class RestoreRelease:

@@ -6,20 +6,29 @@ from typing import Protocol
 
 import msgspec
 
-from ....actors.actor import Context, handles
-from ....actors.composition import after_commit
-from ....actors.leader_state.entries import FrameworkEntry
-from ....actors.leader_state.registry_client import Operation, PendingRequest, request_of
-from ....actors.leader_term import LeaderTerm
-from ....protocol.ids import Address, Principal, id_number
-from ....protocol.messages.bounds import MAX_ALL
-from ....protocol.messages.jobs import KINDS, MAX_CHUNK_BYTES, JobPage, ReadJob, Restore, StoredJob, SubmitJob, WriteJob
-from ....protocol.messages.registry import AdmitFramework, AppendToJob, Committed, CreateJob, FrameworkRecord
-from ....protocol.messages.scheduler import OperationResult
-from ....protocol.ownership import TRUSTED, id_token
-from ....protocol.senders import Sender
-from ....protocol.validation.rules import framework_error
-from .processes import SchedulerProcesses
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.registry_client import Operation, PendingRequest, request_of
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
+from mesos_actor.protocol.ids import Address, Principal, id_number
+from mesos_actor.protocol.messages.bounds import MAX_ALL
+from mesos_actor.protocol.messages.jobs import (
+    KINDS,
+    MAX_CHUNK_BYTES,
+    JobPage,
+    ReadJob,
+    Restore,
+    StoredJob,
+    SubmitJob,
+    WriteJob,
+)
+from mesos_actor.protocol.messages.registry import AdmitFramework, AppendToJob, Committed, CreateJob, FrameworkRecord
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.ownership import TRUSTED, id_token
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.rules import framework_error
 
 OPERATOR_FACTOR = 4
 """The jobs of the cluster key may use this multiple of `max_registry_bytes_per_principal`."""

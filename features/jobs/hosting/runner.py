@@ -7,23 +7,23 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
-from ....actors.actor import SECOND_US, Actor, Context, handles
-from ....actors.built_in_framework import BuiltInFramework
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Address, actor_of, local
-from ....protocol.messages.bounds import MAX_FEW
-from ....protocol.messages.http import ActorFailed
-from ....protocol.messages.jobs import AssignJobs, PollJobs, SchedulerEnded, StopScheduler, scheduler_mailbox
-from ....protocol.senders import Sender
-from ..batch.driver import Driver
-from ..batch.scheduler import Batch
-from ..cron import Cron
-from ..service.scheduler import Service
-from ..specs.cron import MakeSchedule, cron_spec
-from ..specs.jobs import batch_spec
-from ..specs.services import service_spec
-from .hosted import HostedScheduler
-from .submission import Submission
+from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.features.jobs.batch.driver import Driver
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.cron import Cron
+from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.service.scheduler import Service
+from mesos_actor.features.jobs.specs.cron import MakeSchedule, cron_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, actor_of, local
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.http import ActorFailed
+from mesos_actor.protocol.messages.jobs import AssignJobs, PollJobs, SchedulerEnded, StopScheduler, scheduler_mailbox
+from mesos_actor.protocol.senders import Sender
 
 POLL_INTERVAL_US = 2 * SECOND_US
 """Until the master has named another, and while there are ends to report."""

@@ -7,20 +7,20 @@ from __future__ import annotations
 
 import msgspec
 
-from ....actors.actor import SECOND_US, Context, handles
-from ....actors.composition import timer
-from ....actors.leader_state.disruption_budget import is_ready
-from ....actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ....actors.leader_term import LeaderTerm
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import ContainerId, FrameworkId, TaskId, dns_name, id_number, is_sidecar
-from ....protocol.messages.containers import SampleJob, SampleTask, TaskSampled
-from ....protocol.messages.scheduler import OperationResult
-from ....protocol.messages.values import COMMAND
-from ....protocol.ownership import may_act_for
-from ....protocol.senders import Sender
-from ....protocol.validation.gauges import MAX_VALUE, gauge_error
-from ..service.autoscaler import Reading
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.leader_state.disruption_budget import is_ready
+from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.jobs.service.autoscaler import Reading
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId, dns_name, id_number, is_sidecar
+from mesos_actor.protocol.messages.containers import SampleJob, SampleTask, TaskSampled
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.messages.values import COMMAND
+from mesos_actor.protocol.ownership import may_act_for
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.gauges import MAX_VALUE, gauge_error
 
 MAX_SAMPLES = 100
 """Of more tasks, so many are drawn at random and stand for all."""

@@ -8,13 +8,13 @@ from typing import Any, Protocol
 
 import msgspec
 
-from ....protocol import releases
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import OperationId
-from ....protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_SUBMITTED_CHUNKS, JobKind, SubmitJob
-from ....protocol.messages.records import MAX_KEPT_BYTES, USER_KEY
-from ....protocol.messages.values import FrameworkInfo
-from .log import chunks_of
+from mesos_actor.features.jobs.hosting.log import chunks_of
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_SUBMITTED_CHUNKS, JobKind, SubmitJob
+from mesos_actor.protocol.messages.records import MAX_KEPT_BYTES, USER_KEY
+from mesos_actor.protocol.messages.values import FrameworkInfo
 
 SUBMISSION = "submission"
 """The key of the Submission in a job's state."""

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from ....actors.actor import Context, handles
-from ....actors.composition import after_commit
-from ....actors.leader_state.entries import FrameworkEntry
-from ....actors.leader_state.registry_client import Operation, request_of
-from ....actors.leader_term import LeaderTerm
-from ....protocol.access import AGENT_USER, first_role
-from ....protocol.ids import Address, FrameworkId, Principal
-from ....protocol.messages.clients import TakeOverJob
-from ....protocol.messages.registry import Committed, FrameworkRecord, TransferJob
-from ....protocol.messages.values import FrameworkInfo
-from ....protocol.senders import Sender
-from .processes import SchedulerProcesses
-from .requests import Jobs
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.composition import after_commit
+from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.leader_state.registry_client import Operation, request_of
+from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
+from mesos_actor.features.jobs.hosting.requests import Jobs
+from mesos_actor.protocol.access import AGENT_USER, first_role
+from mesos_actor.protocol.ids import Address, FrameworkId, Principal
+from mesos_actor.protocol.messages.clients import TakeOverJob
+from mesos_actor.protocol.messages.registry import Committed, FrameworkRecord, TransferJob
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.senders import Sender
 
 
 class Takeovers:

@@ -16,19 +16,29 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple, get_args
 
-from ....protocol.task_state import TERMINAL
-from ..batch.attempts import REFUSED, InstanceRecord
-from ..summary import AGAIN_LABEL, COMMIT_LABEL, has_ended, kind_of, outcome_text, state_of
-from .failures import NOT_READ, AlikeTasks, Cause, FailedTask, Sample, TaskKey, cause_of, choose_samples, group_failures
-from .instances import BatchLog, InstanceRange, InstanceState, newest_instances
-from .interruptions import interruptions_note
-from .origin import Origin, Selection
-from .record import FailureGroup, JobReport, NamedInstance
-from .sums import MAX_USES, Ending, TaskSums, is_failure
+from mesos_actor.features.jobs.batch.attempts import REFUSED, InstanceRecord
+from mesos_actor.features.jobs.report.failures import (
+    NOT_READ,
+    AlikeTasks,
+    Cause,
+    FailedTask,
+    Sample,
+    TaskKey,
+    cause_of,
+    choose_samples,
+    group_failures,
+)
+from mesos_actor.features.jobs.report.instances import BatchLog, InstanceRange, InstanceState, newest_instances
+from mesos_actor.features.jobs.report.interruptions import interruptions_note
+from mesos_actor.features.jobs.report.origin import Origin, Selection
+from mesos_actor.features.jobs.report.record import FailureGroup, JobReport, NamedInstance
+from mesos_actor.features.jobs.report.sums import MAX_USES, Ending, TaskSums, is_failure
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, COMMIT_LABEL, has_ended, kind_of, outcome_text, state_of
+from mesos_actor.protocol.task_state import TERMINAL
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_EXAMPLES = 5
 MAX_TEXT_CHARS = 200

@@ -13,11 +13,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, islice, zip_longest
 from typing import NamedTuple
 
-from ....protocol.durations import exact_text
-from ....protocol.resources.text import size_text
-from ....protocol.task_state import Reason
-from .origin import NewLimits
-from .sums import LIMIT_CAUSES, Ending
+from mesos_actor.features.jobs.report.origin import NewLimits
+from mesos_actor.features.jobs.report.sums import LIMIT_CAUSES, Ending
+from mesos_actor.protocol.durations import exact_text
+from mesos_actor.protocol.resources.text import size_text
+from mesos_actor.protocol.task_state import Reason
 
 MAX_GROUPS = 12
 MAX_LINE_CHARS = 300

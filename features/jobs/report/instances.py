@@ -10,15 +10,15 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from ..batch.attempts import InstanceRecord
-from ..batch.records import Records, read_leftovers
-from ..batch.state import BatchState
-from ..specs.dependencies import FAILED, SKIPPED, verdict
-from ..specs.jobs import BatchSpec, TaskSpec
-from ..summary import has_ended, state_of, task_id_of
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord
+from mesos_actor.features.jobs.batch.records import Records, read_leftovers
+from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.features.jobs.specs.dependencies import FAILED, SKIPPED, verdict
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
+from mesos_actor.features.jobs.summary import has_ended, state_of, task_id_of
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 InstanceState = Literal["finished", "failed", "cancelled", "skipped", "stopped", "not started", "not needed", "open"]
 """`stopped`: the job ended after the instance's launch. `not needed`: it waited for a failure that did not occur.

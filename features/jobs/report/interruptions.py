@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from ....protocol.durations import brief_text
+from mesos_actor.protocol.durations import brief_text
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import Interruptions, JobRow
+    from mesos_actor.protocol.rows.jobs import Interruptions, JobRow
 
 
 def count_interruptions(causes: Sequence[Interruptions]) -> int:

@@ -6,18 +6,18 @@ import shlex
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
-from ....protocol.durations import exact_text
-from ....protocol.passed_variables import missing_options
-from ....protocol.resources.text import amount_text
-from ..batch.output_names import DISCARD, file_name
-from ..specs.fields import index_texts
-from ..specs.jobs import BatchSpec
-from ..specs.placeholders import RUN_ITEM
-from ..summary import JOINED_LABEL, instance_of
+from mesos_actor.features.jobs.batch.output_names import DISCARD, file_name
+from mesos_actor.features.jobs.specs.fields import index_texts
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.features.jobs.specs.placeholders import RUN_ITEM
+from mesos_actor.features.jobs.summary import JOINED_LABEL, instance_of
+from mesos_actor.protocol.durations import exact_text
+from mesos_actor.protocol.passed_variables import missing_options
+from mesos_actor.protocol.resources.text import amount_text
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_COMMANDS = 3
 

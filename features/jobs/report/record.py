@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from ....actors.problems.problem import counted
-from ....protocol.durations import brief_text, exact_text
-from ....protocol.resources.text import printable_text, size_text
-from ..summary import short_commit
+from mesos_actor.actors.problems.problem import counted
+from mesos_actor.features.jobs.summary import short_commit
+from mesos_actor.protocol.durations import brief_text, exact_text
+from mesos_actor.protocol.resources.text import printable_text, size_text
 
 MAX_COMMAND_CHARS = 2_000
 """A longer command for a rerun is only in the JSON."""

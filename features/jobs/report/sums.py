@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from ....protocol.messages.history import REQUEUED
-from ....protocol.rows.jobs import Interruptions
-from ....protocol.task_state import Reason, TaskState
-from .record import GroupUse, TaskTotals
+from mesos_actor.features.jobs.report.record import GroupUse, TaskTotals
+from mesos_actor.protocol.messages.history import REQUEUED
+from mesos_actor.protocol.rows.jobs import Interruptions
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 MAX_USES = 10
 """The history sends one more if it has more."""

@@ -20,10 +20,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from ....protocol.ids import TaskId
-from ....protocol.messages.jobs import ScaleDecision, Scaling
-from ..specs.scale import ScaleTable
-from .desired import DesiredService
+from mesos_actor.features.jobs.service.desired import DesiredService
+from mesos_actor.features.jobs.specs.scale import ScaleTable
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.jobs import ScaleDecision, Scaling
 
 DECISION = "scale-decision"
 GAP_INTERVALS = 3

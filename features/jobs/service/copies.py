@@ -15,19 +15,27 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from ....protocol.backoff import Backoff
-from ....protocol.durations import duration_ms
-from ....protocol.ids import AgentId, TaskId
-from ....protocol.messages.values import Status, Task
-from ....protocol.ownership import DRAIN, PREEMPTION
-from ....protocol.resources.bundle import Resources
-from ....protocol.task_state import NEVER_RAN, Reason, TaskState, is_terminal
-from ..batch.state import remember
-from ..lost_hosts import LostHosts, after_running, are_too_many, give_up_text, is_host_lost, with_host, without_host
-from ..scoring import Sites
-from ..specs.services import STOP_FIRST, ServiceSpec
-from .crashes import Crash, CrashLog
-from .version import MAIN, Version
+from mesos_actor.features.jobs.batch.state import remember
+from mesos_actor.features.jobs.lost_hosts import (
+    LostHosts,
+    after_running,
+    are_too_many,
+    give_up_text,
+    is_host_lost,
+    with_host,
+    without_host,
+)
+from mesos_actor.features.jobs.scoring import Sites
+from mesos_actor.features.jobs.service.crashes import Crash, CrashLog
+from mesos_actor.features.jobs.service.version import MAIN, Version
+from mesos_actor.features.jobs.specs.services import STOP_FIRST, ServiceSpec
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.messages.values import Status, Task
+from mesos_actor.protocol.ownership import DRAIN, PREEMPTION
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import NEVER_RAN, Reason, TaskState, is_terminal
 
 T = TypeVar("T")
 Kills = list[tuple[TaskId, AgentId]]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from ....protocol.ids import TaskId
+from mesos_actor.protocol.ids import TaskId
 
 HOUR_US = 3_600 * 1_000_000
 DAY_HOURS = 24

@@ -13,15 +13,15 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from ....actors.constraints import Constraint, Operator, parse_constraint
-from ....protocol.ids import AgentId, Role, TaskId
-from ....protocol.messages.values import Demand, KeptRoom
-from ....protocol.resources.bundle import Resources, port_resources
-from ..scoring import EXTRA_CANDIDATES
-from .copies import Copy
-from .drain import MovableService
-from .state import Missing
-from .version import Version
+from mesos_actor.actors.constraints import Constraint, Operator, parse_constraint
+from mesos_actor.features.jobs.scoring import EXTRA_CANDIDATES
+from mesos_actor.features.jobs.service.copies import Copy
+from mesos_actor.features.jobs.service.drain import MovableService
+from mesos_actor.features.jobs.service.state import Missing
+from mesos_actor.features.jobs.service.version import Version
+from mesos_actor.protocol.ids import AgentId, Role, TaskId
+from mesos_actor.protocol.messages.values import Demand, KeptRoom
+from mesos_actor.protocol.resources.bundle import Resources, port_resources
 
 MAX_DEMAND_HOMES = 10
 """Agents of volumes that one demand names. The other copies follow once those run."""

@@ -12,16 +12,16 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ....actors.constraints import Operator
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId, TaskId
-from ....protocol.messages.values import Status
-from ....protocol.task_state import TaskState
-from ..scoring import SPREAD
-from ..specs.fields import MAX_COPIES
-from ..specs.services import STOP_FIRST, ServiceSpec
-from .copies import Copy, ServiceCopies, Successor, Trial, is_over, is_ready
-from .version import MAIN, Version
+from mesos_actor.actors.constraints import Operator
+from mesos_actor.features.jobs.scoring import SPREAD
+from mesos_actor.features.jobs.service.copies import Copy, ServiceCopies, Successor, Trial, is_over, is_ready
+from mesos_actor.features.jobs.service.version import MAIN, Version
+from mesos_actor.features.jobs.specs.fields import MAX_COPIES
+from mesos_actor.features.jobs.specs.services import STOP_FIRST, ServiceSpec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import TaskState
 
 MAX_REVISIONS = 10
 """The latest versions, to which `rollback --to` can return."""

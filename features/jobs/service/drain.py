@@ -12,14 +12,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ....protocol.ids import AgentId, TaskId
-from ....protocol.messages.scheduler import VoluntaryStop
-from ....protocol.messages.values import Status
-from ....protocol.task_state import TaskState
-from ..specs.services import ServiceSpec
-from .copies import Copy, OwnRoom, is_over, is_ready, move_task
-from .state import Missing, ServiceState, part_of
-from .version import MAIN
+from mesos_actor.features.jobs.service.copies import Copy, OwnRoom, is_over, is_ready, move_task
+from mesos_actor.features.jobs.service.state import Missing, ServiceState, part_of
+from mesos_actor.features.jobs.service.version import MAIN
+from mesos_actor.features.jobs.specs.services import ServiceSpec
+from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.messages.scheduler import VoluntaryStop
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import TaskState
 
 PLACEMENT_US = 5_000_000
 """How long a copy above the minimum waits for its replacement to be placed before it is stopped without one."""

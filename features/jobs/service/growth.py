@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from ....actors.constraints import Constraint, first_unmet, parse_constraint
-from ....protocol.ids import Role
-from ....protocol.messages.values import Demand, Offer
-from ....protocol.resources.bundle import Resource, Resources, port_resources
-from ..placement import fill
-from .copies import Copy, Growth
-from .demands import MAX_DEMAND_HOMES
-from .state import ServiceState
+from mesos_actor.actors.constraints import Constraint, first_unmet, parse_constraint
+from mesos_actor.features.jobs.placement import fill
+from mesos_actor.features.jobs.service.copies import Copy, Growth
+from mesos_actor.features.jobs.service.demands import MAX_DEMAND_HOMES
+from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.values import Demand, Offer
+from mesos_actor.protocol.resources.bundle import Resource, Resources, port_resources
 
 SMALLEST = Resources.of(disk=1)
 """Is asked for if only ports or constraints change, since only an offer shows whether the host suits them."""

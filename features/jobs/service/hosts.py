@@ -9,12 +9,12 @@ import json
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
-from ....actors.constraints import Constraint, site_of_row
-from ....protocol.ids import AgentId
-from ....protocol.messages.clients import QueryResult
+from mesos_actor.actors.constraints import Constraint, site_of_row
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.clients import QueryResult
 
 if TYPE_CHECKING:
-    from ....protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows.hosts import HostRow
 
 
 ASK_AGAIN_US = 3_000_000

@@ -12,15 +12,15 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from ....actors.task_ports import listed_ports
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId, host_of
-from ....protocol.messages.scheduler import Identities, Identity
-from ....protocol.messages.values import NamedPort, Offer
-from ....protocol.resources.bundle import Resources, port_resources
-from ..placement import port_numbers
-from ..specs.services import ServiceSpec
-from .state import ServiceState
+from mesos_actor.actors.task_ports import listed_ports
+from mesos_actor.features.jobs.placement import port_numbers
+from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.features.jobs.specs.services import ServiceSpec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, host_of
+from mesos_actor.protocol.messages.scheduler import Identities, Identity
+from mesos_actor.protocol.messages.values import NamedPort, Offer
+from mesos_actor.protocol.resources.bundle import Resources, port_resources
 
 _KEY = "identity/"
 

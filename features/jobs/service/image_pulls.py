@@ -11,14 +11,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from ....protocol.ids import AgentId, FrameworkId, OperationId
-from ....protocol.messages.containers import PullImage
-from ....protocol.messages.scheduler import OperationResult
-from ....protocol.messages.values import ContainerSpec
-from ....protocol.validation.image_reference import is_in_sandbox
-from .copies import Copy
-from .state import ServiceState
-from .version import Version
+from mesos_actor.features.jobs.service.copies import Copy
+from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.features.jobs.service.version import Version
+from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId
+from mesos_actor.protocol.messages.containers import PullImage
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.messages.values import ContainerSpec
+from mesos_actor.protocol.validation.image_reference import is_in_sandbox
 
 PULL = "pull-"
 """Begins the id of each request."""

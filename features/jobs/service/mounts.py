@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId
-from ....protocol.messages.clients import QueryResult
-from ..batch.mounts import find_home
-from .state import ServiceState
-from .version import Version
-from .volumes import ASK_AGAIN_US
+from mesos_actor.features.jobs.batch.mounts import find_home
+from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.features.jobs.service.version import Version
+from mesos_actor.features.jobs.service.volumes import ASK_AGAIN_US
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.clients import QueryResult
 
 QUERY = "mount:"
 """Followed by a volume's id: the id of the query for that volume."""

@@ -10,16 +10,16 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
-from ....actors.constraints import Constraint, Site, site_of
-from ....actors.reservations.plans import creation
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId
-from ....protocol.messages.values import Offer
-from ..placement import lowest_ports, named_ports, take_from
-from ..scoring import SPREAD, Placement, has_zone
-from .copies import Copy
-from .state import Missing, ServiceState
-from .version import Version
+from mesos_actor.actors.constraints import Constraint, Site, site_of
+from mesos_actor.actors.reservations.plans import creation
+from mesos_actor.features.jobs.placement import lowest_ports, named_ports, take_from
+from mesos_actor.features.jobs.scoring import SPREAD, Placement, has_zone
+from mesos_actor.features.jobs.service.copies import Copy
+from mesos_actor.features.jobs.service.state import Missing, ServiceState
+from mesos_actor.features.jobs.service.version import Version
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.values import Offer
 
 SPREAD_WAIT_US = 2_000_000
 """How long missing copies wait for agents that are on offer to other frameworks."""

@@ -12,12 +12,12 @@ from collections.abc import Callable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.ids import AgentId, TaskId
-from ....protocol.message_sizes import MAX_TASKS_BYTES
-from ....protocol.messages.values import Offer, Status, Task
-from ..specs.services import ServiceSpec
-from .copies import Kills, ServiceCopies, is_over, is_own_fault, is_refused
-from .version import Version
+from mesos_actor.features.jobs.service.copies import Kills, ServiceCopies, is_over, is_own_fault, is_refused
+from mesos_actor.features.jobs.service.version import Version
+from mesos_actor.features.jobs.specs.services import ServiceSpec
+from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
+from mesos_actor.protocol.messages.values import Offer, Status, Task
 
 KEY = "probe-task"
 CPUS = 0.05

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ....protocol.messages.values import Status
-from ....protocol.task_state import Reason, TaskState
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import Reason, TaskState
 
 PAUSE_US = 3_600 * 1_000_000
 """The owner may get the missing right at any time, and on a full cluster only a preemption can find that out."""

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ....protocol.ids import AgentId, TaskId
-from ....protocol.messages.values import Status
-from ....protocol.task_state import TaskState, must_be_killed
-from ..lost_hosts import without_host
-from .copies import Copy, Successor, holder_of, move_task
-from .drain import MovableService
-from .state import part_of
-from .version import MAIN
+from mesos_actor.features.jobs.lost_hosts import without_host
+from mesos_actor.features.jobs.service.copies import Copy, Successor, holder_of, move_task
+from mesos_actor.features.jobs.service.drain import MovableService
+from mesos_actor.features.jobs.service.state import part_of
+from mesos_actor.features.jobs.service.version import MAIN
+from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import TaskState, must_be_killed
 
 
 class ReturningService(MovableService):

@@ -12,44 +12,44 @@ from typing import Any
 
 import msgspec
 
-from ....actors.built_in_framework import BuiltInFramework
-from ....actors.constraints import with_constraints
-from ....actors.framework import DEFAULT_REFUSE_S
-from ....protocol import instructions, releases
-from ....protocol.durations import duration_ms, exact_text
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId, FrameworkId, OperationId, Role, TaskId, is_sidecar
-from ....protocol.labels import MINIMUM_LABEL, PREEMPTIBLE_LABEL
-from ....protocol.messages.clients import QueryResult
-from ....protocol.messages.containers import SampleJob
-from ....protocol.messages.hosts import EVERY_HOST, InverseOffer
-from ....protocol.messages.jobs import PARENT_LABEL
-from ....protocol.messages.scheduler import IDENTITIES_LABEL, Identities, Instruction, OperationResult
-from ....protocol.messages.values import Demand, FrameworkInfo, KeptRoom, Launch, Offer, Status
-from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
-from ....protocol.validation.workdirs import workdir_labels
-from ..placement import HostPorts
-from ..specs.notify import notify_labels
-from ..specs.services import ServiceSpec, service_spec
-from ..specs.sidecars import launches
-from ..summary import JOINED_LABEL
-from .autoscaler import Autoscaler, Reading
-from .copies import Copy, is_over
-from .demands import ServiceDemands
-from .desired import differences
-from .growth import GrowingCopies
-from .hosts import MatchingHosts
-from .image_pulls import POLL_US, PULL, ImagePulls
-from .mounts import QUERY, ServiceMounts
-from .plan import CopyCounts, ServicePlan, SpreadWait
-from .probe_task import ProbeTask
-from .refusals import RefusedVersions
-from .returns import ReturningService
-from .state import NOTHING_STOPPED, Missing, part_of
-from .stop_permits import STOPS, StopPermits
-from .template_edits import EDIT, TemplateEdits
-from .version import Version
-from .volumes import ServiceVolumes
+from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.actors.constraints import with_constraints
+from mesos_actor.actors.framework import DEFAULT_REFUSE_S
+from mesos_actor.features.jobs.placement import HostPorts
+from mesos_actor.features.jobs.service.autoscaler import Autoscaler, Reading
+from mesos_actor.features.jobs.service.copies import Copy, is_over
+from mesos_actor.features.jobs.service.demands import ServiceDemands
+from mesos_actor.features.jobs.service.desired import differences
+from mesos_actor.features.jobs.service.growth import GrowingCopies
+from mesos_actor.features.jobs.service.hosts import MatchingHosts
+from mesos_actor.features.jobs.service.image_pulls import POLL_US, PULL, ImagePulls
+from mesos_actor.features.jobs.service.mounts import QUERY, ServiceMounts
+from mesos_actor.features.jobs.service.plan import CopyCounts, ServicePlan, SpreadWait
+from mesos_actor.features.jobs.service.probe_task import ProbeTask
+from mesos_actor.features.jobs.service.refusals import RefusedVersions
+from mesos_actor.features.jobs.service.returns import ReturningService
+from mesos_actor.features.jobs.service.state import NOTHING_STOPPED, Missing, part_of
+from mesos_actor.features.jobs.service.stop_permits import STOPS, StopPermits
+from mesos_actor.features.jobs.service.template_edits import EDIT, TemplateEdits
+from mesos_actor.features.jobs.service.version import Version
+from mesos_actor.features.jobs.service.volumes import ServiceVolumes
+from mesos_actor.features.jobs.specs.notify import notify_labels
+from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
+from mesos_actor.features.jobs.specs.sidecars import launches
+from mesos_actor.features.jobs.summary import JOINED_LABEL
+from mesos_actor.protocol import instructions, releases
+from mesos_actor.protocol.durations import duration_ms, exact_text
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, Role, TaskId, is_sidecar
+from mesos_actor.protocol.labels import MINIMUM_LABEL, PREEMPTIBLE_LABEL
+from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.containers import SampleJob
+from mesos_actor.protocol.messages.hosts import EVERY_HOST, InverseOffer
+from mesos_actor.protocol.messages.jobs import PARENT_LABEL
+from mesos_actor.protocol.messages.scheduler import IDENTITIES_LABEL, Identities, Instruction, OperationResult
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, KeptRoom, Launch, Offer, Status
+from mesos_actor.protocol.task_state import NEVER_RAN, TaskState, must_be_killed
+from mesos_actor.protocol.validation.workdirs import workdir_labels
 
 _WAKE = "wake"
 _SLOW_STOP = "slow-stop"

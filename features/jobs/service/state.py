@@ -17,17 +17,28 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId, TaskId, is_sidecar
-from ....protocol.message_sizes import MAX_TASKS_BYTES
-from ....protocol.messages.scheduler import VoluntaryStop, shortage_text
-from ....protocol.messages.values import Offer, Status, Task
-from ....protocol.task_state import Source, TaskState, is_terminal
-from ..specs.services import ServiceSpec
-from .copies import Copy, Kills, Spot, Successor, Trial, holder_of, is_over, is_own_fault, is_ready, is_refused
-from .desired import FAILED, GOOD, DesiredService
-from .refusals import PAUSE_US
-from .version import MAIN, Version
+from mesos_actor.features.jobs.service.copies import (
+    Copy,
+    Kills,
+    Spot,
+    Successor,
+    Trial,
+    holder_of,
+    is_over,
+    is_own_fault,
+    is_ready,
+    is_refused,
+)
+from mesos_actor.features.jobs.service.desired import FAILED, GOOD, DesiredService
+from mesos_actor.features.jobs.service.refusals import PAUSE_US
+from mesos_actor.features.jobs.service.version import MAIN, Version
+from mesos_actor.features.jobs.specs.services import ServiceSpec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, TaskId, is_sidecar
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
+from mesos_actor.protocol.messages.scheduler import VoluntaryStop, shortage_text
+from mesos_actor.protocol.messages.values import Offer, Status, Task
+from mesos_actor.protocol.task_state import Source, TaskState, is_terminal
 
 FETCH_STEP_US = 10_000_000
 """A fetch moves a rollout's deadline in steps of this size, because each step is a write to the masters' log."""

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import msgspec
 
-from ....protocol.ids import FrameworkId, OperationId, TaskId
-from ....protocol.messages.scheduler import PERMIT_US, OperationResult, RequestStops, VoluntaryStop
-from .state import ServiceState
+from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.protocol.ids import FrameworkId, OperationId, TaskId
+from mesos_actor.protocol.messages.scheduler import PERMIT_US, OperationResult, RequestStops, VoluntaryStop
 
 STOPS = "stops-"
 """Begins the id of each request."""

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ....protocol.ids import FrameworkId, OperationId, TaskId
-from ....protocol.messages.scheduler import EditTemplates, OperationResult
-from .copies import Copy
-from .state import ServiceState
-from .version import MAIN
+from mesos_actor.features.jobs.service.copies import Copy
+from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.features.jobs.service.version import MAIN
+from mesos_actor.protocol.ids import FrameworkId, OperationId, TaskId
+from mesos_actor.protocol.messages.scheduler import EditTemplates, OperationResult
 
 EDIT = "edit-"
 """Begins the id of each request."""

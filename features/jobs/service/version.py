@@ -7,17 +7,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ....actors.constraints import first_unmet, parse_constraint
-from ....protocol.durations import duration_ms
-from ....protocol.environment import INDEX, LAUNCH
-from ....protocol.ids import TaskId
-from ....protocol.message_sizes import task_bytes
-from ....protocol.messages.values import Command, Offer, Task
-from ....protocol.resources.bundle import Resources, port_resources
-from ..placement import borrowing_refusal, fill, listed
-from ..specs.mounts import parse_mounts
-from ..specs.services import ServiceSpec
-from ..specs.sidecars import MAX_GROUPS_PER_VERSION
+from mesos_actor.actors.constraints import first_unmet, parse_constraint
+from mesos_actor.features.jobs.placement import borrowing_refusal, fill, listed
+from mesos_actor.features.jobs.specs.mounts import parse_mounts
+from mesos_actor.features.jobs.specs.services import ServiceSpec
+from mesos_actor.features.jobs.specs.sidecars import MAX_GROUPS_PER_VERSION
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.environment import INDEX, LAUNCH
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.message_sizes import task_bytes
+from mesos_actor.protocol.messages.values import Command, Offer, Task
+from mesos_actor.protocol.resources.bundle import Resources, port_resources
 
 MAIN = ""
 """The name of the main task among the parts of a copy."""

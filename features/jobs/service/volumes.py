@@ -18,21 +18,21 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from ....actors.reservations import plans
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId, TaskId
-from ....protocol.message_sizes import MAX_TASKS_BYTES
-from ....protocol.messages.clients import QueryResult
-from ....protocol.messages.scheduler import OperationResult
-from ....protocol.messages.values import Launch, Offer
-from ....protocol.resources.bundle import Resources
-from ..placement import named_ports
-from ..specs.sections import VolumeTable
-from ..specs.sidecars import launches
-from .copies import Copy, Spot
-from .identities import CopyIdentities
-from .state import Missing, ServiceState
-from .version import Version
+from mesos_actor.actors.reservations import plans
+from mesos_actor.features.jobs.placement import named_ports
+from mesos_actor.features.jobs.service.copies import Copy, Spot
+from mesos_actor.features.jobs.service.identities import CopyIdentities
+from mesos_actor.features.jobs.service.state import Missing, ServiceState
+from mesos_actor.features.jobs.service.version import Version
+from mesos_actor.features.jobs.specs.sections import VolumeTable
+from mesos_actor.features.jobs.specs.sidecars import launches
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, TaskId
+from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
+from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.messages.values import Launch, Offer
+from mesos_actor.protocol.resources.bundle import Resources
 
 _IN_USE = "the volume is in use, or on offer to another job"
 ASK_AGAIN_US = 5_000_000

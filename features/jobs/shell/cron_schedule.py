@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import datetime
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from ....protocol.errors import InvalidInput
-from ....protocol.resources.text import shown
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources.text import shown
 
 ALIASES = {
     "@hourly": "0 * * * *",

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from ....protocol.task_state import ENDED_JOB_STATES
-from ....runtime.client import Client
-from ..summary import AGAIN_LABEL, CRON_LABEL, has_ended, kind_of, state_of
-from .lookup import distinct, id_lists, is_rerun, read_ended_jobs
+from mesos_actor.features.jobs.shell.lookup import distinct, id_lists, is_rerun, read_ended_jobs
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, has_ended, kind_of, state_of
+from mesos_actor.protocol.task_state import ENDED_JOB_STATES
+from mesos_actor.runtime.client import Client
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.jobs import JobRow
 
 
 class JobSelection(NamedTuple):

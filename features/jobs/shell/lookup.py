@@ -8,21 +8,21 @@ from typing import TYPE_CHECKING, Any, Literal, overload
 
 import msgspec
 
-from ....protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
-from ....protocol.ids import FrameworkId, Principal, id_number
-from ....protocol.messages.history import ENDED_JOBS, FORGOTTEN_JOBS, QueryHistory
-from ....protocol.messages.questions import MAX_PAGE, OperationResult, Query
-from ....protocol.ownership import may_act_for
-from ....runtime.client import Client, new_id, read_pages
-from ....runtime.progress import activity, tell_once
-from ..report.interruptions import interruptions_note
-from ..summary import AGAIN_LABEL, CRON_LABEL, kind_of, state_of
+from mesos_actor.features.jobs.report.interruptions import interruptions_note
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, kind_of, state_of
+from mesos_actor.protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
+from mesos_actor.protocol.ids import FrameworkId, Principal, id_number
+from mesos_actor.protocol.messages.history import ENDED_JOBS, FORGOTTEN_JOBS, QueryHistory
+from mesos_actor.protocol.messages.questions import MAX_PAGE, OperationResult, Query
+from mesos_actor.protocol.ownership import may_act_for
+from mesos_actor.runtime.client import Client, new_id, read_pages
+from mesos_actor.runtime.progress import activity, tell_once
 
 if TYPE_CHECKING:
-    from ....protocol.messages.jobs import ReadJob
-    from ....protocol.rows.jobs import ForgottenJobs, Interruptions, JobRow, PastJob
-    from ....protocol.rows.tasks import PastTask
-    from ..hosting.submission import Submission
+    from mesos_actor.features.jobs.hosting.submission import Submission
+    from mesos_actor.protocol.messages.jobs import ReadJob
+    from mesos_actor.protocol.rows.jobs import ForgottenJobs, Interruptions, JobRow, PastJob
+    from mesos_actor.protocol.rows.tasks import PastTask
 
 
 MAX_IDS = 99
@@ -206,9 +206,9 @@ def is_rerun(later: JobRow, earlier: JobRow, owner: Principal | None = None) -> 
 
 async def read_log(client: Client, framework_id: str) -> tuple[Submission, dict[str, bytes]]:
     """Return a job's submission and its scheduler's records. Raises InvalidInput, Unavailable."""
-    from ....protocol.messages.jobs import JobPage, ReadJob
-    from ..hosting.log import JobLog
-    from ..hosting.submission import SUBMISSION, read_state
+    from mesos_actor.features.jobs.hosting.log import JobLog
+    from mesos_actor.features.jobs.hosting.submission import SUBMISSION, read_state
+    from mesos_actor.protocol.messages.jobs import JobPage, ReadJob
 
     log = JobLog()
     page = JobPage((), 0, has_more=True)

@@ -18,14 +18,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ....protocol.errors import InvalidInput, NotFound
-from ....protocol.ids import id_number, plain_name, qualified_name
-from ....protocol.task_state import TERMINAL
-from ....runtime.client import Client
-from ....runtime.connection import Connection
-from ....runtime.progress import tell
-from ..summary import AGAIN_LABEL, CRON_LABEL, has_ended, instance_of, kind_of, state_of
-from .lookup import (
+from mesos_actor.features.jobs.shell.lookup import (
     attempts_of,
     distinct,
     explain_forgotten,
@@ -36,12 +29,19 @@ from .lookup import (
     read_forgotten,
     read_history,
 )
-from .tasks import JobTarget, chosen_tasks, newest_tasks, task_from_history, tasks_of
+from mesos_actor.features.jobs.shell.tasks import JobTarget, chosen_tasks, newest_tasks, task_from_history, tasks_of
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, has_ended, instance_of, kind_of, state_of
+from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.ids import id_number, plain_name, qualified_name
+from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import tell
 
 if TYPE_CHECKING:
-    from ....protocol.rows.hosts import HostRow
-    from ....protocol.rows.jobs import JobRow
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 MAX_CHOICES = 8

@@ -17,14 +17,14 @@ from typing import NamedTuple
 import msgspec
 import zmq
 
-from ....isolation.zygote import request_fork
-from ....protocol.ids import Address, Principal, address, local
-from ....protocol.messages.base import Message
-from ....protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
-from ....protocol.ports import BasePort
-from ....protocol.senders import Sender, may_send
-from ....runtime.logs import LogStyle
-from ....transport.zmq import ZmqTransport
+from mesos_actor.isolation.zygote import request_fork
+from mesos_actor.protocol.ids import Address, Principal, address, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.logs import LogStyle
+from mesos_actor.transport.zmq import ZmqTransport
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartSchedulers, StopSchedulers), Sender.PORT)
 

@@ -10,27 +10,35 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
-from ....protocol.messages.history import QueryHistory
-from ....protocol.messages.values import DirectOutput
-from ....runtime.agent_client import SandboxClient
-from ....runtime.client import Client, new_id
-from ....runtime.direct_output import OutputElsewhere, read_direct
-from ...job_extensions import load_origin
-from ..report.builder import ReportBuilder, Sources
-from ..report.failures import TAIL_BYTES, FailedTask, Sample, TaskKey, last_line
-from ..report.instances import BatchLog
-from ..report.origin import Origin
-from ..report.record import JobReport
-from ..report.sums import TaskSums
-from ..specs.jobs import batch_spec
-from ..summary import has_ended, kind_of, state_of, submitted_kind
-from .lookup import MAX_IDS, attempts_of, id_lists, latest_run, read_history, read_log, without_skipped
-from .tasks import locate_tasks
+from mesos_actor.features.job_extensions import load_origin
+from mesos_actor.features.jobs.report.builder import ReportBuilder, Sources
+from mesos_actor.features.jobs.report.failures import TAIL_BYTES, FailedTask, Sample, TaskKey, last_line
+from mesos_actor.features.jobs.report.instances import BatchLog
+from mesos_actor.features.jobs.report.origin import Origin
+from mesos_actor.features.jobs.report.record import JobReport
+from mesos_actor.features.jobs.report.sums import TaskSums
+from mesos_actor.features.jobs.shell.lookup import (
+    MAX_IDS,
+    attempts_of,
+    id_lists,
+    latest_run,
+    read_history,
+    read_log,
+    without_skipped,
+)
+from mesos_actor.features.jobs.shell.tasks import locate_tasks
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.summary import has_ended, kind_of, state_of, submitted_kind
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.messages.history import QueryHistory
+from mesos_actor.protocol.messages.values import DirectOutput
+from mesos_actor.runtime.agent_client import SandboxClient
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.direct_output import OutputElsewhere, read_direct
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 LAG_S = 3.0
 LAG_PAUSES_S = (0.15, 0.2, 0.3, 0.5, 1.0)

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from ....actors.problems.problem import named
-from ....protocol.errors import InvalidInput, NotFound
-from ....runtime.client import Client
-from ..report.instances import InstanceRange, newest_instances
-from ..summary import AGAIN_LABEL, instance_of, kind_of, state_of
-from .lookup import attempts_of, latest_run, without_skipped
-from .report import LAG_PAUSES_S, read_batch_logs
-from .tasks import JobTarget, chosen_tasks
+from mesos_actor.actors.problems.problem import named
+from mesos_actor.features.jobs.report.instances import InstanceRange, newest_instances
+from mesos_actor.features.jobs.shell.lookup import attempts_of, latest_run, without_skipped
+from mesos_actor.features.jobs.shell.report import LAG_PAUSES_S, read_batch_logs
+from mesos_actor.features.jobs.shell.tasks import JobTarget, chosen_tasks
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, instance_of, kind_of, state_of
+from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.runtime.client import Client
 
 if TYPE_CHECKING:
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_NAMED = 5
 

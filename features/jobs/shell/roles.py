@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ....protocol.access import DEFAULT_ROLE, Access
-from ....protocol.messages.access import AccessTable
+from mesos_actor.protocol.access import DEFAULT_ROLE, Access
+from mesos_actor.protocol.messages.access import AccessTable
 
 if TYPE_CHECKING:
-    from ....runtime.client import Client
+    from mesos_actor.runtime.client import Client
 
 
 async def ask_role(client: Client, role: str = DEFAULT_ROLE, volume_owner: str = "") -> str:

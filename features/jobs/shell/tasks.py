@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from ....protocol.errors import NotFound
-from ....protocol.ids import Address, AgentId, ContainerId, is_sidecar
-from ....protocol.messages.history import REQUEUED
-from ....protocol.task_state import TERMINAL
-from ....runtime.client import Client
-from ..summary import instance_of, kind_of, state_of
-from .lookup import attempts_of, label, latest_run, read_history
+from mesos_actor.features.jobs.shell.lookup import attempts_of, label, latest_run, read_history
+from mesos_actor.features.jobs.summary import instance_of, kind_of, state_of
+from mesos_actor.protocol.errors import NotFound
+from mesos_actor.protocol.ids import Address, AgentId, ContainerId, is_sidecar
+from mesos_actor.protocol.messages.history import REQUEUED
+from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.runtime.client import Client
 
 if TYPE_CHECKING:
-    from ....protocol.rows import Amounts
-    from ....protocol.rows.hosts import HostRow
-    from ....protocol.rows.jobs import JobRow
-    from ....protocol.rows.tasks import PastTask, TaskRow
+    from mesos_actor.protocol.rows import Amounts
+    from mesos_actor.protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import PastTask, TaskRow
 
 
 class JobTarget(NamedTuple):

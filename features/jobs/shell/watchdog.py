@@ -12,11 +12,11 @@ import sys
 import threading
 from collections.abc import Callable
 
-from ....protocol.ids import FrameworkId
-from ....protocol.messages.scheduler import Teardown
-from ....protocol.task_state import CANCELLED
-from ....runtime.connection import Connection, new_id
-from ....runtime.logs import Log
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.task_state import CANCELLED
+from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.logs import Log
 
 TRY_S = 30.0
 """How long a watchdog tries to reach a master. After that the failover timeout ends the work."""

@@ -11,9 +11,9 @@ from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
 
 import msgspec
 
-from ....protocol.errors import InvalidInput
-from ....protocol.resources.text import shown
-from .fields import nearest
+from mesos_actor.features.jobs.specs.fields import nearest
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources.text import shown
 
 T = TypeVar("T", bound=msgspec.Struct)
 _NOUNS = {

@@ -6,13 +6,13 @@ from typing import Any
 
 import msgspec
 
-from ....protocol import passed_variables
-from ....protocol.resources.text import SIZED_NAMES, amount_text, printable_text
-from .cron import cron_spec
-from .fields import tables_in
-from .jobs import TaskSpec, batch_spec
-from .services import service_spec
-from .workers import worker_specs
+from mesos_actor.features.jobs.specs.cron import cron_spec
+from mesos_actor.features.jobs.specs.fields import tables_in
+from mesos_actor.features.jobs.specs.jobs import TaskSpec, batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
+from mesos_actor.features.jobs.specs.workers import worker_specs
+from mesos_actor.protocol import passed_variables
+from mesos_actor.protocol.resources.text import SIZED_NAMES, amount_text, printable_text
 
 MAX_ITEMS = 50
 """The length of a list in a definition that is only to be read, and of the list of missing files."""

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from ....protocol.errors import InvalidInput
-from ....protocol.task_state import CANCELLED
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.task_state import CANCELLED
 
 FINISHED = "finished"
 """The group or instance succeeded."""

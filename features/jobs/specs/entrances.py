@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Literal, NamedTuple
 
-from ....protocol.errors import InvalidInput
+from mesos_actor.protocol.errors import InvalidInput
 
 
 class Entrance(NamedTuple):

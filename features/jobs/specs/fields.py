@@ -9,11 +9,11 @@ from typing import Annotated, Any
 
 import msgspec
 
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Role, id_error, is_plain, plain_name, role_error
-from ....protocol.priorities import priority_error
-from ....protocol.resources.ranges import canonical
-from ....protocol.resources.text import shown
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Role, id_error, is_plain, plain_name, role_error
+from mesos_actor.protocol.priorities import priority_error
+from mesos_actor.protocol.resources.ranges import canonical
+from mesos_actor.protocol.resources.text import shown
 
 
 @lru_cache(maxsize=16)

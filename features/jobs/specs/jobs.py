@@ -14,26 +14,12 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from ....actors.constraints import is_one_per_agent
-from ....protocol.durations import duration_ms
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import id_error
-from ....protocol.labels import MAX_NICE
-from ....protocol.messages.bounds import MAX_GANG_TASKS
-from ....protocol.messages.clients import Needs, TimeRequest
-from ....protocol.messages.jobs import PARENT_LABEL
-from ....protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
-from ....protocol.messages.values.commands import SIGNALS
-from ....protocol.resources.text import shown
-from ....protocol.validation.rules import checkpoint_error, command_error
-from ....protocol.validation.uris import uri_error
-from ....protocol.validation.workdirs import workdir_labels
-from ....protocol.variables import ESCAPE
-from ..batch.output_names import DISCARD, file_name, name_values, pattern_error
-from ..scoring import PACK
-from .conversion import convert
-from .dependencies import SAME_INDEX, Dependency, parse_dependency
-from .fields import (
+from mesos_actor.actors.constraints import is_one_per_agent
+from mesos_actor.features.jobs.batch.output_names import DISCARD, file_name, name_values, pattern_error
+from mesos_actor.features.jobs.scoring import PACK
+from mesos_actor.features.jobs.specs.conversion import convert
+from mesos_actor.features.jobs.specs.dependencies import SAME_INDEX, Dependency, parse_dependency
+from mesos_actor.features.jobs.specs.fields import (
     MAX_INSTANCES,
     Duration,
     archives_in,
@@ -46,12 +32,35 @@ from .fields import (
     nearest,
     parse_indexes,
 )
-from .mounts import check_mounts, parse_mounts
-from .notify import check_notify, notify_labels
-from .placeholders import ITEM, PLACEHOLDER, VARIABLES, check_supported, fill, fill_uri, shell_line, values_of
-from .sidecars import GroupShape
-from .task_shape import CarriedFile
-from .templates import RESTART
+from mesos_actor.features.jobs.specs.mounts import check_mounts, parse_mounts
+from mesos_actor.features.jobs.specs.notify import check_notify, notify_labels
+from mesos_actor.features.jobs.specs.placeholders import (
+    ITEM,
+    PLACEHOLDER,
+    VARIABLES,
+    check_supported,
+    fill,
+    fill_uri,
+    shell_line,
+    values_of,
+)
+from mesos_actor.features.jobs.specs.sidecars import GroupShape
+from mesos_actor.features.jobs.specs.task_shape import CarriedFile
+from mesos_actor.features.jobs.specs.templates import RESTART
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import id_error
+from mesos_actor.protocol.labels import MAX_NICE
+from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
+from mesos_actor.protocol.messages.clients import Needs, TimeRequest
+from mesos_actor.protocol.messages.jobs import PARENT_LABEL
+from mesos_actor.protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
+from mesos_actor.protocol.messages.values.commands import SIGNALS
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.rules import checkpoint_error, command_error
+from mesos_actor.protocol.validation.uris import uri_error
+from mesos_actor.protocol.validation.workdirs import workdir_labels
+from mesos_actor.protocol.variables import ESCAPE
 
 START_TIMEOUT = "5m"
 CHECKPOINT_WAIT = "24h"
@@ -557,7 +566,9 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         """Its services, for `releases.find_addition`. Raises InvalidInput."""
         if not self.service:
             return ()
-        from .services import ServiceSpec  # `run` has no services, and must start quickly
+        from mesos_actor.features.jobs.specs.services import (
+            ServiceSpec,  # `run` has no services, and must start quickly
+        )
 
         return tuple(convert(table, ServiceSpec) for table in self.service)
 

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.values import Command, VolumeMount
-from ....protocol.resources.bundle import Resources
-from ....protocol.resources.details import volume_id_error
-from ....protocol.validation.mounts import mounts_error
-from .fields import check_text
-from .sections import parse_group_volume
+from mesos_actor.features.jobs.specs.fields import check_text
+from mesos_actor.features.jobs.specs.sections import parse_group_volume
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.values import Command, VolumeMount
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.details import volume_id_error
+from mesos_actor.protocol.validation.mounts import mounts_error
 
 
 def parse_mounts(texts: Sequence[str], role: str, where: str) -> tuple[VolumeMount, ...]:

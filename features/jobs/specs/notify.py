@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from ....protocol.errors import InvalidInput
-from ....protocol.resources.text import shown
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources.text import shown
 
 NOTIFY_LABEL = "mesos-actor/notify"
 """The label of a framework that holds the addresses."""

@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Literal, Protocol, TypedDict
 
-from ....protocol.errors import InvalidInput
-from .entrances import Entrance
-from .fields import nearest
+from mesos_actor.features.jobs.specs.entrances import Entrance
+from mesos_actor.features.jobs.specs.fields import nearest
+from mesos_actor.protocol.errors import InvalidInput
 
 
 class PathLike(Protocol):

@@ -13,10 +13,10 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.values import Uri
-from ....protocol.resources.text import shown
-from ....protocol.validation.uris import parse_uri
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.values import Uri
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.uris import parse_uri
 
 ITEM = "MESOS_ACTOR_ITEM"
 """The environment variable that holds an instance's item of `each`."""

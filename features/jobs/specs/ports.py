@@ -6,9 +6,9 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ....protocol.errors import InvalidInput
-from ....protocol.resources.text import shown
-from ....protocol.validation.network import MAX_PORT, MAX_PORTS
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.network import MAX_PORT, MAX_PORTS
 
 Ports = int | tuple[str | int, ...] | dict[str, int | str]
 ANY = "any"

@@ -7,15 +7,15 @@ from typing import Literal
 
 import msgspec
 
-from ....protocol.durations import duration_ms
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import id_error
-from ....protocol.messages.containers import CPU, Gauge
-from ....protocol.messages.values import COMMAND, HTTP, HTTPS, Check
-from ....protocol.resources.text import milli_of, shown
-from ....protocol.validation.gauges import MAX_SAMPLE_MS, gauge_error
-from ....protocol.variables import VARIABLE
-from .fields import MAX_COPIES, Amount, Duration, check_range, check_text
+from mesos_actor.features.jobs.specs.fields import MAX_COPIES, Amount, Duration, check_range, check_text
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import id_error
+from mesos_actor.protocol.messages.containers import CPU, Gauge
+from mesos_actor.protocol.messages.values import COMMAND, HTTP, HTTPS, Check
+from mesos_actor.protocol.resources.text import milli_of, shown
+from mesos_actor.protocol.validation.gauges import MAX_SAMPLE_MS, gauge_error
+from mesos_actor.protocol.variables import VARIABLE
 
 MIN_INTERVAL_MS = 1_000
 _SOURCES = (CPU, HTTP, HTTPS, COMMAND, "shell")

@@ -15,9 +15,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from ....protocol.durations import duration_ms
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.values import (
+from mesos_actor.features.jobs.specs.fields import Duration, Size, check_text
+from mesos_actor.features.jobs.specs.ports import variable_of
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.values import (
     COMMAND,
     HTTP,
     HTTPS,
@@ -29,14 +31,12 @@ from ....protocol.messages.values import (
     PortMapping,
     Volume,
 )
-from ....protocol.resources.details import volume_id_error
-from ....protocol.resources.entry import MAX_SCALAR_MILLI
-from ....protocol.resources.text import milli_of, shown
-from ....protocol.validation.checks import RANGES, check_error
-from ....protocol.validation.container import container_error
-from ....protocol.validation.network import MAX_PORT, MAX_PORTS
-from .fields import Duration, Size, check_text
-from .ports import variable_of
+from mesos_actor.protocol.resources.details import volume_id_error
+from mesos_actor.protocol.resources.entry import MAX_SCALAR_MILLI
+from mesos_actor.protocol.resources.text import milli_of, shown
+from mesos_actor.protocol.validation.checks import RANGES, check_error
+from mesos_actor.protocol.validation.container import container_error
+from mesos_actor.protocol.validation.network import MAX_PORT, MAX_PORTS
 
 MAX_COPIES = 500
 """Volumes of all copies of a service: one page of the query `volumes` lists them all."""

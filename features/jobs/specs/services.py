@@ -8,16 +8,9 @@ from typing import Any, ClassVar, Literal
 
 import msgspec
 
-from ....protocol.durations import duration_ms
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.values import VolumeMount
-from ....protocol.resources.bundle import Resources
-from ....protocol.resources.text import shown
-from ....protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
-from ....protocol.validation.mounts import mounts_error
-from .conversion import convert
-from .entrances import SERVICE
-from .fields import (
+from mesos_actor.features.jobs.specs.conversion import convert
+from mesos_actor.features.jobs.specs.entrances import SERVICE
+from mesos_actor.features.jobs.specs.fields import (
     MAX_COPIES,
     Duration,
     check_name,
@@ -27,11 +20,18 @@ from .fields import (
     check_role,
     check_text,
 )
-from .mounts import check_mounts, parse_mounts
-from .notify import check_notify
-from .scale import ScaleTable
-from .sections import VolumeTable, check_volumes
-from .sidecars import GroupShape
+from mesos_actor.features.jobs.specs.mounts import check_mounts, parse_mounts
+from mesos_actor.features.jobs.specs.notify import check_notify
+from mesos_actor.features.jobs.specs.scale import ScaleTable
+from mesos_actor.features.jobs.specs.sections import VolumeTable, check_volumes
+from mesos_actor.features.jobs.specs.sidecars import GroupShape
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.values import VolumeMount
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
+from mesos_actor.protocol.validation.mounts import mounts_error
 
 SHUTDOWN_DELAY_MS = 3_000
 """The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""

@@ -12,18 +12,18 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import asdict, replace
 
-from ....actors.constraints import KEEPS_LIMITS, Constraint
-from ....protocol.durations import duration_ms
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import SIDECAR_NAME, Role, TaskId
-from ....protocol.messages.clients import Needs
-from ....protocol.messages.values import Command, Launch, Task
-from ....protocol.resources.bundle import Resources, port_resources
-from ....protocol.resources.text import shown
-from .fields import Amount, Duration, Size, check_text
-from .sections import ContainerTable
-from .task_shape import Shape
-from .templates import NOTHING
+from mesos_actor.actors.constraints import KEEPS_LIMITS, Constraint
+from mesos_actor.features.jobs.specs.fields import Amount, Duration, Size, check_text
+from mesos_actor.features.jobs.specs.sections import ContainerTable
+from mesos_actor.features.jobs.specs.task_shape import Shape
+from mesos_actor.features.jobs.specs.templates import NOTHING
+from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import SIDECAR_NAME, Role, TaskId
+from mesos_actor.protocol.messages.clients import Needs
+from mesos_actor.protocol.messages.values import Command, Launch, Task
+from mesos_actor.protocol.resources.bundle import Resources, port_resources
+from mesos_actor.protocol.resources.text import shown
 
 MAX_SIDECARS = 10
 MAX_GROUPS_PER_VERSION = 300
@@ -215,7 +215,7 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
         for number, sidecar in enumerate(self.sidecar):
             self._check_sidecar(sidecar, f"{where}.sidecar[{number}]")
-        from ....protocol.validation.task_group import sharing_error  # `run` must start quickly
+        from mesos_actor.protocol.validation.task_group import sharing_error  # `run` must start quickly
 
         problem = sharing_error([shape.to_command() for shape in (self, *self.members())])
         if problem:

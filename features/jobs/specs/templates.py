@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import msgspec
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.bounds import MAX_NAME_CHARS, MAX_TEXT_CHARS
-from ....protocol.messages.values import Template
-from ....protocol.messages.values.commands import SIGNALS
-from ....protocol.resources.text import shown
-from ....protocol.validation.templates import templates_error
-from .fields import check_text
+from mesos_actor.features.jobs.specs.fields import check_text
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.bounds import MAX_NAME_CHARS, MAX_TEXT_CHARS
+from mesos_actor.protocol.messages.values import Template
+from mesos_actor.protocol.messages.values.commands import SIGNALS
+from mesos_actor.protocol.resources.text import shown
+from mesos_actor.protocol.validation.templates import templates_error
 
 RESTART = "restart"
 NOTHING = "nothing"

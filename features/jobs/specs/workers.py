@@ -7,11 +7,11 @@ from typing import Any
 
 import msgspec
 
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import id_number
-from ..hosting.submission import check_record_size
-from .jobs import BatchSpec
-from .services import ServiceSpec, service_spec
+from mesos_actor.features.jobs.hosting.submission import check_record_size
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import id_number
 
 MAX_SERVICES = 10
 _REFUSED_KEYS = {

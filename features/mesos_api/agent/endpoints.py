@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
-from ....actors.actor import SECOND_US, Context
-from ....protocol.ids import node_of
-from ....protocol.messages.http import HttpRequest
-from ....protocol.resources.bundle import total
-from ....protocol.resources.operations import redacted
-from ...gateway.answers import only_reading
-from ...gateway.routes import query_of
-from ..conversion.mesos_names import AGENT_CAPABILITIES, is_multi_role
-from ..conversion.translation import Json, domain_field
-from ..master.endpoint_json import attributes_json, by_role, full, resources_json, task_json
-from ..master.process_endpoints import VERSION, answer_json
-from .measurements import Measurements, container_status
-from .view import AgentView, ExecutorView, FrameworkView
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.features.gateway.answers import only_reading
+from mesos_actor.features.gateway.routes import query_of
+from mesos_actor.features.mesos_api.agent.measurements import Measurements, container_status
+from mesos_actor.features.mesos_api.agent.view import AgentView, ExecutorView, FrameworkView
+from mesos_actor.features.mesos_api.conversion.mesos_names import AGENT_CAPABILITIES, is_multi_role
+from mesos_actor.features.mesos_api.conversion.translation import Json, domain_field
+from mesos_actor.features.mesos_api.master.endpoint_json import (
+    attributes_json,
+    by_role,
+    full,
+    resources_json,
+    task_json,
+)
+from mesos_actor.features.mesos_api.master.process_endpoints import VERSION, answer_json
+from mesos_actor.protocol.ids import node_of
+from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.resources.bundle import total
+from mesos_actor.protocol.resources.operations import redacted
 
 
 class AgentEndpoints:

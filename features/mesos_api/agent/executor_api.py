@@ -8,21 +8,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ....actors.actor import SECOND_US, Context
-from ....actors.agent_parts.executors import Executors
-from ....actors.agent_parts.workload import Executor
-from ....actors.composition import timer
-from ....protocol.ids import Address, ContainerId, Principal, TaskId
-from ....protocol.messages.base import Message
-from ....protocol.messages.executors import ExecutorUpdate, ShutdownYourself
-from ....protocol.messages.http import AwaitDrain, HttpChunks, HttpRequest, HttpResponse
-from ....protocol.messages.scheduler import FromExecutor, ToExecutor
-from ....protocol.ownership import EXECUTOR_PRINCIPAL
-from ...gateway.answers import HTTP, JSON, CallError, answer, check_method
-from ..conversion.translation import Json
-from ..encoding.codec import READERS, accepted_kind, check_post, read_protobuf, records
-from .executor_events import BacklogTotal, EventBacklog, events_of, status_of
-from .view import AgentView
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.agent_parts.executors import Executors
+from mesos_actor.actors.agent_parts.workload import Executor
+from mesos_actor.actors.composition import timer
+from mesos_actor.features.gateway.answers import HTTP, JSON, CallError, answer, check_method
+from mesos_actor.features.mesos_api.agent.executor_events import BacklogTotal, EventBacklog, events_of, status_of
+from mesos_actor.features.mesos_api.agent.view import AgentView
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.encoding.codec import READERS, accepted_kind, check_post, read_protobuf, records
+from mesos_actor.protocol.ids import Address, ContainerId, Principal, TaskId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.executors import ExecutorUpdate, ShutdownYourself
+from mesos_actor.protocol.messages.http import AwaitDrain, HttpChunks, HttpRequest, HttpResponse
+from mesos_actor.protocol.messages.scheduler import FromExecutor, ToExecutor
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 
 HEARTBEAT_TIMER = "executor-heartbeat"
 HEARTBEAT_US = 30 * 60 * SECOND_US

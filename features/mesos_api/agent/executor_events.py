@@ -6,26 +6,12 @@ from __future__ import annotations
 from collections import deque
 from typing import Generic, TypeVar
 
-from ....actors.actor import SECOND_US
-from ....actors.agent_parts.executors import MAX_TIMESTAMP_US
-from ....actors.agent_parts.workload import Executor
-from ....protocol.errors import InternalError
-from ....protocol.ids import TaskId, UpdateId, id_error
-from ....protocol.messages.base import Message
-from ....protocol.messages.executors import (
-    ExecutorAcknowledged,
-    ExecutorRegistered,
-    KillExecutorTask,
-    LaunchTasks,
-    ReconcileExecutor,
-    ShutdownYourself,
-)
-from ....protocol.messages.scheduler import ToExecutor
-from ....protocol.messages.values import DEFAULT_KILL_GRACE_MS, Command, Status, Task, Uri
-from ....protocol.task_state import Reason, Source, TaskState
-from ...gateway.answers import CallError
-from ..conversion.container_translation import container_json
-from ..conversion.translation import (
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.agent_parts.executors import MAX_TIMESTAMP_US
+from mesos_actor.actors.agent_parts.workload import Executor
+from mesos_actor.features.gateway.answers import CallError
+from mesos_actor.features.mesos_api.conversion.container_translation import container_json
+from mesos_actor.features.mesos_api.conversion.translation import (
     CHECK_REASONS,
     MILLISECOND_NS,
     Json,
@@ -36,8 +22,22 @@ from ..conversion.translation import (
     labels_of,
     present,
 )
-from ..encoding.schema import INTEGERS
-from ..master.operator_messages import framework_info, plain
+from mesos_actor.features.mesos_api.encoding.schema import INTEGERS
+from mesos_actor.features.mesos_api.master.operator_messages import framework_info, plain
+from mesos_actor.protocol.errors import InternalError
+from mesos_actor.protocol.ids import TaskId, UpdateId, id_error
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.executors import (
+    ExecutorAcknowledged,
+    ExecutorRegistered,
+    KillExecutorTask,
+    LaunchTasks,
+    ReconcileExecutor,
+    ShutdownYourself,
+)
+from mesos_actor.protocol.messages.scheduler import ToExecutor
+from mesos_actor.protocol.messages.values import DEFAULT_KILL_GRACE_MS, Command, Status, Task, Uri
+from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
 CHANGED_CHECKS = {f"REASON_{reason}": purpose for purpose, reason in CHECK_REASONS.items()}
 UUID_BYTES = 16

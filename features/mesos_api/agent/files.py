@@ -15,10 +15,15 @@ from msgspec import Raw
 from msgspec.json import encode
 from msgspec.structs import replace
 
-from ....actors.actor import Context, handles
-from ....actors.agent_parts.client_requests import MAX_READ_BYTES, may_read
-from ....protocol.ids import Address, ContainerId, FrameworkId, Principal, local
-from ....protocol.messages.http import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.client_requests import MAX_READ_BYTES, may_read
+from mesos_actor.features.gateway.answers import HTTP, STATUS_TEXTS, CallError, refuse
+from mesos_actor.features.gateway.routes import query_of
+from mesos_actor.features.mesos_api.agent.view import AgentView
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.master.process_endpoints import Reply, answer_json
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
+from mesos_actor.protocol.messages.http import (
     AbortResponse,
     AwaitDrain,
     HttpChunks,
@@ -27,14 +32,9 @@ from ....protocol.messages.http import (
     InspectPath,
     PathContents,
 )
-from ....protocol.messages.values import DirectoryEntry
-from ....protocol.senders import Sender
-from ....protocol.validation.output_limit import gap_line
-from ...gateway.answers import HTTP, STATUS_TEXTS, CallError, refuse
-from ...gateway.routes import query_of
-from ..conversion.translation import Json
-from ..master.process_endpoints import Reply, answer_json
-from .view import AgentView
+from mesos_actor.protocol.messages.values import DirectoryEntry
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.output_limit import gap_line
 
 FILES = local("files")
 PAGE_BYTES = 64 << 10

@@ -7,21 +7,21 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import asdict
 
-from ....actors.actor import SECOND_US, Context, handles
-from ....actors.agent import Agent
-from ....actors.agent_parts.workload import Executor, TaskRun
-from ....actors.metrics.series import Metrics, resource_series, series
-from ....protocol.ids import Address, ContainerId, Principal, local
-from ....protocol.messages.containers import Usage
-from ....protocol.messages.http import HostLoad, MeasureHost
-from ....protocol.resources.bundle import MILLI
-from ....protocol.senders import Sender
-from ...gateway.answers import CallError
-from ...history.accountant import Accountant
-from ..conversion.translation import Json
-from ..master.endpoint_json import resources_json
-from ..master.metrics import Family, of_host
-from .view import AgentView, ExecutorView
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.agent import Agent
+from mesos_actor.actors.agent_parts.workload import Executor, TaskRun
+from mesos_actor.actors.metrics.series import Metrics, resource_series, series
+from mesos_actor.features.gateway.answers import CallError
+from mesos_actor.features.history.accountant import Accountant
+from mesos_actor.features.mesos_api.agent.view import AgentView, ExecutorView
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.master.endpoint_json import resources_json
+from mesos_actor.features.mesos_api.master.metrics import Family, of_host
+from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
+from mesos_actor.protocol.messages.containers import Usage
+from mesos_actor.protocol.messages.http import HostLoad, MeasureHost
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.senders import Sender
 
 MAX_WAITING = 1_000
 """Limit on requests that wait for the host's load."""

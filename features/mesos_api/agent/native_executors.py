@@ -12,28 +12,28 @@ import re
 
 from msgspec.structs import replace
 
-from ....actors.actor import Context, handles
-from ....actors.agent_parts.executors import Executors
-from ....actors.agent_parts.workload import Executor
-from ....actors.composition import on_event, timer
-from ....protocol.ids import Address, ContainerId, TaskId
-from ....protocol.messages.base import Message
-from ....protocol.messages.containers import ContainerExited
-from ....protocol.messages.executors import ExecutorUpdate, LaunchTasks
-from ....protocol.messages.http import ClosePeer, HttpRequest, PeerGone, PeerMessage
-from ....protocol.messages.records import ExecutorRecord
-from ....protocol.messages.scheduler import FromExecutor
-from ....protocol.messages.values import Status
-from ....protocol.senders import Sender
-from ....protocol.validation.network import MAX_PORT
-from ...gateway.answers import CallError, answer, check_method
-from ..conversion.translation import Json
-from ..encoding.codec import read_protobuf, write_protobuf
-from ..master.operator_messages import framework_info
-from ..scheduler.event_channels import LIBPROCESS
-from .executor_api import ExecutorApi
-from .executor_events import EventBacklog, events_of, status_of
-from .view import AgentView
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.executors import Executors
+from mesos_actor.actors.agent_parts.workload import Executor
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.features.gateway.answers import CallError, answer, check_method
+from mesos_actor.features.mesos_api.agent.executor_api import ExecutorApi
+from mesos_actor.features.mesos_api.agent.executor_events import EventBacklog, events_of, status_of
+from mesos_actor.features.mesos_api.agent.view import AgentView
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.encoding.codec import read_protobuf, write_protobuf
+from mesos_actor.features.mesos_api.master.operator_messages import framework_info
+from mesos_actor.features.mesos_api.scheduler.event_channels import LIBPROCESS
+from mesos_actor.protocol.ids import Address, ContainerId, TaskId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ContainerExited
+from mesos_actor.protocol.messages.executors import ExecutorUpdate, LaunchTasks
+from mesos_actor.protocol.messages.http import ClosePeer, HttpRequest, PeerGone, PeerMessage
+from mesos_actor.protocol.messages.records import ExecutorRecord
+from mesos_actor.protocol.messages.scheduler import FromExecutor
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.network import MAX_PORT
 
 RECEIVED = ("RegisterExecutor", "ReregisterExecutor", "StatusUpdate", "ExecutorToFramework")
 """The types of a driver's messages, without `mesos.internal.` and `Message`."""

@@ -15,14 +15,27 @@ from collections.abc import Callable, Iterator
 import msgspec
 from msgspec.structs import replace
 
-from ....actors.actor import Context, handles
-from ....actors.agent_parts.exec_sessions import KILLED, NO_ID, ExecRefused, ExecSession, ExecSessions, OnResult, end_of
-from ....actors.agent_parts.workload import Executor, TaskRun
-from ....actors.composition import on_event
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Address, ContainerId, Principal, id_error
-from ....protocol.messages.containers import ContainerExited
-from ....protocol.messages.exec_sessions import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.exec_sessions import (
+    KILLED,
+    NO_ID,
+    ExecRefused,
+    ExecSession,
+    ExecSessions,
+    OnResult,
+    end_of,
+)
+from mesos_actor.actors.agent_parts.workload import Executor, TaskRun
+from mesos_actor.actors.composition import on_event
+from mesos_actor.features.gateway.answers import HTTP, JSON, CallError, answer, refuse
+from mesos_actor.features.mesos_api.conversion.translation import Json, command_of
+from mesos_actor.features.mesos_api.encoding.codec import PROTOBUF, READERS, accepted_kind, records
+from mesos_actor.features.mesos_api.encoding.recordio import RecordReader
+from mesos_actor.features.mesos_api.master.process_endpoints import Reply
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ContainerId, Principal, id_error
+from mesos_actor.protocol.messages.containers import ContainerExited
+from mesos_actor.protocol.messages.exec_sessions import (
     CHUNK_BYTES,
     AttachContainer,
     ControlExec,
@@ -33,13 +46,16 @@ from ....protocol.messages.exec_sessions import (
     Window,
     WriteExec,
 )
-from ....protocol.messages.http import AwaitDrain, Headers, HttpBody, HttpChunks, HttpRequest, HttpResponse, ResumeBody
-from ....protocol.senders import Sender
-from ...gateway.answers import HTTP, JSON, CallError, answer, refuse
-from ..conversion.translation import Json, command_of
-from ..encoding.codec import PROTOBUF, READERS, accepted_kind, records
-from ..encoding.recordio import RecordReader
-from ..master.process_endpoints import Reply
+from mesos_actor.protocol.messages.http import (
+    AwaitDrain,
+    Headers,
+    HttpBody,
+    HttpChunks,
+    HttpRequest,
+    HttpResponse,
+    ResumeBody,
+)
+from mesos_actor.protocol.senders import Sender
 
 RECORDIO = "application/recordio"
 MAX_INPUTS = 128

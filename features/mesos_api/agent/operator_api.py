@@ -6,19 +6,19 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from ....actors.actor import Context
-from ....protocol.messages.http import HttpRequest
-from ....protocol.ownership import EXECUTOR_PRINCIPAL, may_act_for
-from ...gateway.answers import JSON, CallError, only_reading
-from ..conversion.operations import operations_message
-from ..conversion.translation import Json
-from ..encoding.codec import PROTOBUF, READERS, check_post
-from ..master.operator_messages import framework_info, plain, task_message
-from ..master.process_endpoints import ProcessEndpoints, Reply, reply_to
-from .files import FileServer
-from .measurements import Measurements, container_status
-from .nested_containers import RECORDIO, NestedContainers
-from .view import AgentView, ExecutorView, FrameworkView
+from mesos_actor.actors.actor import Context
+from mesos_actor.features.gateway.answers import JSON, CallError, only_reading
+from mesos_actor.features.mesos_api.agent.files import FileServer
+from mesos_actor.features.mesos_api.agent.measurements import Measurements, container_status
+from mesos_actor.features.mesos_api.agent.nested_containers import RECORDIO, NestedContainers
+from mesos_actor.features.mesos_api.agent.view import AgentView, ExecutorView, FrameworkView
+from mesos_actor.features.mesos_api.conversion.operations import operations_message
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.encoding.codec import PROTOBUF, READERS, check_post
+from mesos_actor.features.mesos_api.master.operator_messages import framework_info, plain, task_message
+from mesos_actor.features.mesos_api.master.process_endpoints import ProcessEndpoints, Reply, reply_to
+from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, may_act_for
 
 WAITS = ("WAIT_CONTAINER", "WAIT_NESTED_CONTAINER")
 NO_PROVIDERS = "Missing required flag --resource_provider_config_dir"

@@ -12,16 +12,16 @@ from typing import NamedTuple
 
 import msgspec
 
-from ....actors.agent import Agent
-from ....actors.agent_parts.client_requests import may_see
-from ....actors.agent_parts.workload import Executor, TaskRun
-from ....protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, TaskId, node_of
-from ....protocol.messages.http import HttpRequest
-from ....protocol.messages.values import FrameworkInfo, TaskReport
-from ....protocol.messages.watching import TaskRow
-from ....protocol.resources.bundle import Resources
-from ..conversion.translation import Json, attributes_json, domain_field
-from ..master.operator_messages import plain
+from mesos_actor.actors.agent import Agent
+from mesos_actor.actors.agent_parts.client_requests import may_see
+from mesos_actor.actors.agent_parts.workload import Executor, TaskRun
+from mesos_actor.features.mesos_api.conversion.translation import Json, attributes_json, domain_field
+from mesos_actor.features.mesos_api.master.operator_messages import plain
+from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, TaskId, node_of
+from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.messages.values import FrameworkInfo, TaskReport
+from mesos_actor.protocol.messages.watching import TaskRow
+from mesos_actor.protocol.resources.bundle import Resources
 
 FORGOTTEN = FrameworkInfo("", capabilities=())
 """Stands for the description of a framework whose ended tasks were read from disk."""

@@ -8,9 +8,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.bounds import MAX_ID_CHARS
-from ....protocol.messages.values import (
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
+from mesos_actor.protocol.messages.values import (
     UNLIMITED,
     Command,
     ContainerSpec,
@@ -20,10 +20,10 @@ from ....protocol.messages.values import (
     SecretUse,
     Volume,
 )
-from ....protocol.validation import capabilities
-from ....protocol.validation.network import BRIDGE, MAX_PORTS
-from ....protocol.validation.rlimits import rlimits_error
-from ....protocol.validation.secrets import MAX_TASK_SECRETS, secrets_error
+from mesos_actor.protocol.validation import capabilities
+from mesos_actor.protocol.validation.network import BRIDGE, MAX_PORTS
+from mesos_actor.protocol.validation.rlimits import rlimits_error
+from mesos_actor.protocol.validation.secrets import MAX_TASK_SECRETS, secrets_error
 
 Json = dict[str, Any]
 

@@ -8,16 +8,16 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ....protocol.ids import Principal, host_of
-from ....protocol.messages.values import AgentInfo, FrameworkInfo, Status
-from ....protocol.messages.watching import AgentRow, ExecutorRow
-from ....protocol.ownership import may_act_for
-from ....protocol.resources.bundle import Resources
-from ....protocol.resources.entry import summed
-from ....protocol.task_state import TERMINAL, Notice, Reason, Source, TaskState
-from ...gateway.mirroring.mirror import COUNTED_OUT, Transition
-from ...gateway.mirroring.mirrored_state import Holder, MirroredFramework
-from .translation import REASONS
+from mesos_actor.features.gateway.mirroring.mirror import COUNTED_OUT, Transition
+from mesos_actor.features.gateway.mirroring.mirrored_state import Holder, MirroredFramework
+from mesos_actor.features.mesos_api.conversion.translation import REASONS
+from mesos_actor.protocol.ids import Principal, host_of
+from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo, Status
+from mesos_actor.protocol.messages.watching import AgentRow, ExecutorRow
+from mesos_actor.protocol.ownership import may_act_for
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.entry import summed
+from mesos_actor.protocol.task_state import TERMINAL, Notice, Reason, Source, TaskState
 
 MESOS_VERSION = "1.11.0"
 """The Mesos version reported to clients, which use it to decide which features exist."""

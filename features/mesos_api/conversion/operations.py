@@ -10,18 +10,18 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId, OperationId
-from ....protocol.messages.operations import ChangeResources, OperationStatus
-from ....protocol.messages.values import Command, Task
-from ....protocol.resources.bundle import Resource, Resources
-from ....protocol.resources.operations import Kind, ResourceOperation
-from ....protocol.resources.text import milli_of
-from ....protocol.validation.mounts import mount_of
-from ...gateway.answers import CallError
-from ...gateway.mirroring.mirror import COUNTED_OUT
-from ...gateway.mirroring.mirrored_state import MirroredState
-from .translation import Json, present, resources_of
+from mesos_actor.features.gateway.answers import CallError
+from mesos_actor.features.gateway.mirroring.mirror import COUNTED_OUT
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredState
+from mesos_actor.features.mesos_api.conversion.translation import Json, present, resources_of
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, OperationId
+from mesos_actor.protocol.messages.operations import ChangeResources, OperationStatus
+from mesos_actor.protocol.messages.values import Command, Task
+from mesos_actor.protocol.resources.bundle import Resource, Resources
+from mesos_actor.protocol.resources.operations import Kind, ResourceOperation
+from mesos_actor.protocol.resources.text import milli_of
+from mesos_actor.protocol.validation.mounts import mount_of
 
 OPERATOR_CALLS: dict[str, Kind] = {
     "RESERVE_RESOURCES": "RESERVE",

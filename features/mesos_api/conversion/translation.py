@@ -15,9 +15,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Address, ExecutorId, Principal, Role, TaskId, host_of, id_error
-from ....protocol.messages.values import (
+from mesos_actor.features.mesos_api.conversion.container_translation import in_container, with_secrets
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Address, ExecutorId, Principal, Role, TaskId, host_of, id_error
+from mesos_actor.protocol.messages.values import (
     COMMAND,
     DEFAULT_KILL_GRACE_MS,
     GENERAL,
@@ -40,14 +41,13 @@ from ....protocol.messages.values import (
     Unavailability,
     Uri,
 )
-from ....protocol.ownership import DRAIN, SHUTDOWN
-from ....protocol.resources.bundle import MILLI, Attributes, Resources
-from ....protocol.resources.details_json import is_refined
-from ....protocol.resources.entry import json_of
-from ....protocol.task_state import Reason, TaskState
-from ....protocol.validation.checks import RANGES, check_error
-from ....protocol.validation.discovery import discovery_error
-from .container_translation import in_container, with_secrets
+from mesos_actor.protocol.ownership import DRAIN, SHUTDOWN
+from mesos_actor.protocol.resources.bundle import MILLI, Attributes, Resources
+from mesos_actor.protocol.resources.details_json import is_refined
+from mesos_actor.protocol.resources.entry import json_of
+from mesos_actor.protocol.task_state import Reason, TaskState
+from mesos_actor.protocol.validation.checks import RANGES, check_error
+from mesos_actor.protocol.validation.discovery import discovery_error
 
 Json = dict[str, Any]
 

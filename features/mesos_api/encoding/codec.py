@@ -14,12 +14,12 @@ from typing import Any
 
 import msgspec
 
-from ....protocol.errors import LocalError
-from ....protocol.messages.http import HttpRequest
-from ...gateway.answers import JSON, CallError, check_method, only_reading
-from . import json_reader, wire
-from .recordio import record
-from .schema import MAX_VALUES, message, struct
+from mesos_actor.features.gateway.answers import JSON, CallError, check_method, only_reading
+from mesos_actor.features.mesos_api.encoding import json_reader, wire
+from mesos_actor.features.mesos_api.encoding.recordio import record
+from mesos_actor.features.mesos_api.encoding.schema import MAX_VALUES, message, struct
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.protocol.messages.http import HttpRequest
 
 MAX_BODY_BYTES = 16 << 20
 """Equals the limit on this cluster's own messages. A call that launches 10,000 tasks has 5 MB."""

@@ -14,7 +14,17 @@ from typing import Any
 
 import msgspec
 
-from .schema import INTEGERS, MAX_DEPTH, Enum, Field, Message, decoder, message, normal, plain
+from mesos_actor.features.mesos_api.encoding.schema import (
+    INTEGERS,
+    MAX_DEPTH,
+    Enum,
+    Field,
+    Message,
+    decoder,
+    message,
+    normal,
+    plain,
+)
 
 MAX_NAMED = 1_000
 """Limit on the missing fields listed in one error."""

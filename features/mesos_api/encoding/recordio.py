@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...gateway.answers import CallError
+from mesos_actor.features.gateway.answers import CallError
 
 MAX_RECORD_BYTES = 16 << 20
 MAX_LENGTH_DIGITS = 20

@@ -10,7 +10,7 @@ import msgspec
 from google.protobuf import descriptor_pool
 from msgspec import UNSET, Meta, UnsetType
 
-from .descriptor import SERIALISED
+from mesos_actor.features.mesos_api.encoding.descriptor import SERIALISED
 
 # -- descriptors -------------------------------------------------------------------------------------------------------
 

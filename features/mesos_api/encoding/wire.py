@@ -12,7 +12,7 @@ import msgspec
 from google.protobuf import message_factory
 from google.protobuf.message import DecodeError
 
-from .schema import MAX_VALUES, POOL, Enum, Field, Message, message, normal
+from mesos_actor.features.mesos_api.encoding.schema import MAX_VALUES, POOL, Enum, Field, Message, message, normal
 
 VARINT = 0
 DOUBLE = 1

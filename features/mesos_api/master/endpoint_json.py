@@ -13,15 +13,10 @@ from typing import Any
 import msgspec
 from msgspec.json import encode
 
-from ....actors.actor import SECOND_US
-from ....protocol.ids import Principal
-from ....protocol.messages.watching import ExecutorRow, OfferRow, TaskRow
-from ....protocol.resources import ranges
-from ....protocol.resources.bundle import MILLI, Attributes, Resource, Resources
-from ....protocol.resources.entry import json_of
-from ...gateway.mirroring.mirror import Mirror
-from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
-from ..conversion.mesos_names import (
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.features.gateway.mirroring.mirror import Mirror
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
+from mesos_actor.features.mesos_api.conversion.mesos_names import (
     AGENT_CAPABILITIES,
     MESOS_VERSION,
     agent_port,
@@ -34,9 +29,20 @@ from ..conversion.mesos_names import (
     transitions,
     used_by,
 )
-from ..conversion.translation import Json, add_address, discovery_json, domain_field, labels_json
-from .hosts_and_quotas import cordon_fields
-from .message_parts import KeptTexts, json_list
+from mesos_actor.features.mesos_api.conversion.translation import (
+    Json,
+    add_address,
+    discovery_json,
+    domain_field,
+    labels_json,
+)
+from mesos_actor.features.mesos_api.master.hosts_and_quotas import cordon_fields
+from mesos_actor.features.mesos_api.master.message_parts import KeptTexts, json_list
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.watching import ExecutorRow, OfferRow, TaskRow
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import MILLI, Attributes, Resource, Resources
+from mesos_actor.protocol.resources.entry import json_of
 
 MAX_KEPT_BYTES = 24 << 20
 """Size of the cache of encoded tasks, about 500 bytes each. Further tasks are encoded for each request."""

@@ -14,21 +14,15 @@ from urllib.parse import parse_qsl
 
 from msgspec.json import encode
 
-from ....actors.actor import Context
-from ....actors.inspection.consumption import consumption
-from ....protocol.ids import AgentId
-from ....protocol.messages.http import HttpRequest
-from ....protocol.messages.quotas import Quota
-from ....protocol.messages.watching import TaskRow
-from ....protocol.resources import ranges
-from ....protocol.resources.bundle import MILLI, Resources, total
-from ...gateway.answers import JSON, CallError, answer, check_method, only_reading
-from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
-from ...gateway.routes import READONLY, READWRITE, Route, query_of
-from ..conversion.mesos_names import RECOVERING, is_active, is_listed, offered_by, used_by
-from ..conversion.translation import Json
-from ..encoding.codec import READERS
-from .endpoint_json import (
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.inspection.consumption import consumption
+from mesos_actor.features.gateway.answers import JSON, CallError, answer, check_method, only_reading
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
+from mesos_actor.features.gateway.routes import READONLY, READWRITE, Route, query_of
+from mesos_actor.features.mesos_api.conversion.mesos_names import RECOVERING, is_active, is_listed, offered_by, used_by
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.encoding.codec import READERS
+from mesos_actor.features.mesos_api.master.endpoint_json import (
     EndpointJson,
     agent_in_full,
     agent_json,
@@ -38,12 +32,23 @@ from .endpoint_json import (
     recovered_agent_json,
     states_json,
 )
-from .facts import Facts
-from .hosts_and_quotas import cluster_status_json, numbers, quota_status, schedule_json
-from .message_parts import json_list
-from .operator_api import OperatorApi
-from .operator_messages import held_by_role, roles_of, weight_of, weights_message
-from .process_endpoints import VERSION, answer_json
+from mesos_actor.features.mesos_api.master.facts import Facts
+from mesos_actor.features.mesos_api.master.hosts_and_quotas import (
+    cluster_status_json,
+    numbers,
+    quota_status,
+    schedule_json,
+)
+from mesos_actor.features.mesos_api.master.message_parts import json_list
+from mesos_actor.features.mesos_api.master.operator_api import OperatorApi
+from mesos_actor.features.mesos_api.master.operator_messages import held_by_role, roles_of, weight_of, weights_message
+from mesos_actor.features.mesos_api.master.process_endpoints import VERSION, answer_json
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.messages.quotas import Quota
+from mesos_actor.protocol.messages.watching import TaskRow
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
 
 TASK_LIMIT = 100
 """The default `limit` of `/tasks` (Mesos: src/master/constants.hpp)."""

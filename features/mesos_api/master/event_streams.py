@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from ....actors.access.visibility import restricted_agent
-from ....actors.actor import SECOND_US, Context
-from ....actors.composition import timer
-from ....protocol.messages.http import HttpChunks, HttpResponse
-from ....protocol.messages.watching import FrameworkRow
-from ...gateway.answers import HTTP, Defect, log_defect, only_reading
-from ...gateway.mirroring.mirror import (
+from mesos_actor.actors.access.visibility import restricted_agent
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import timer
+from mesos_actor.features.gateway.answers import HTTP, Defect, log_defect, only_reading
+from mesos_actor.features.gateway.mirroring.mirror import (
     AgentAdded,
     Event,
     FrameworkAdded,
@@ -22,11 +20,20 @@ from ...gateway.mirroring.mirror import (
     TaskAdded,
     TaskUpdated,
 )
-from ...gateway.mirroring.mirrored_state import MirroredAgent
-from ..conversion.translation import Json
-from ..encoding.recordio import record
-from .message_parts import PartWriter
-from .operator_messages import agent_message, framework_facts, framework_info, status_message, task_message, time_info
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.encoding.recordio import record
+from mesos_actor.features.mesos_api.master.message_parts import PartWriter
+from mesos_actor.features.mesos_api.master.operator_messages import (
+    agent_message,
+    framework_facts,
+    framework_info,
+    status_message,
+    task_message,
+    time_info,
+)
+from mesos_actor.protocol.messages.http import HttpChunks, HttpResponse
+from mesos_actor.protocol.messages.watching import FrameworkRow
 
 HEARTBEAT_US = 15 * SECOND_US
 """The longest time between two events (Mesos: DEFAULT_HEARTBEAT_INTERVAL, src/master/constants.hpp)."""

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ....actors.actor import SECOND_US, Context, handles
-from ....actors.composition import timer
-from ....actors.metrics.series import Metrics, mesos_named, series
-from ....protocol.ids import Address, OperationId, local, node_of
-from ....protocol.messages.http import HostLoad, HttpRequest, MeasureHost
-from ....protocol.messages.watching import MeasureTerm, TermMeasured
-from ....protocol.resources.bundle import Attributes
-from ....protocol.senders import Sender
-from ...gateway.answers import CallError
-from ...gateway.mirroring.feed import Feed
-from ...gateway.mirroring.mirror import Event
-from ...gateway.mirroring.mirrored_state import MirroredState
-from ..conversion.mesos_names import MESOS_VERSION
-from ..conversion.translation import Json, domain_field
-from . import metrics
-from .event_streams import MAX_STREAMS, EventStreams
-from .metrics import ClusterSeries, of_quotas
-from .process_endpoints import ProcessEndpoints
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.actors.composition import timer
+from mesos_actor.actors.metrics.series import Metrics, mesos_named, series
+from mesos_actor.features.gateway.answers import CallError
+from mesos_actor.features.gateway.mirroring.feed import Feed
+from mesos_actor.features.gateway.mirroring.mirror import Event
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredState
+from mesos_actor.features.mesos_api.conversion.mesos_names import MESOS_VERSION
+from mesos_actor.features.mesos_api.conversion.translation import Json, domain_field
+from mesos_actor.features.mesos_api.master import metrics
+from mesos_actor.features.mesos_api.master.event_streams import MAX_STREAMS, EventStreams
+from mesos_actor.features.mesos_api.master.metrics import ClusterSeries, of_quotas
+from mesos_actor.features.mesos_api.master.process_endpoints import ProcessEndpoints
+from mesos_actor.protocol.ids import Address, OperationId, local, node_of
+from mesos_actor.protocol.messages.http import HostLoad, HttpRequest, MeasureHost
+from mesos_actor.protocol.messages.watching import MeasureTerm, TermMeasured
+from mesos_actor.protocol.resources.bundle import Attributes
+from mesos_actor.protocol.senders import Sender
 
 HOST = local("host")
 """Address of the port that measures the host's load."""

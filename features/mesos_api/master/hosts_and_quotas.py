@@ -7,12 +7,16 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from ....actors.inspection.consumption import capacity
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId, OperationId, Role, role_error
-from ....protocol.messages.bounds import MAX_FEW
-from ....protocol.messages.clients import Order
-from ....protocol.messages.hosts import (
+from mesos_actor.actors.inspection.consumption import capacity
+from mesos_actor.features.gateway.answers import CallError
+from mesos_actor.features.gateway.mirroring.mirror import COUNTED_OUT
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredState
+from mesos_actor.features.mesos_api.conversion.translation import Json, present, unavailability_json
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import AgentId, OperationId, Role, role_error
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.clients import Order
+from mesos_actor.protocol.messages.hosts import (
     ChangeMaintenance,
     CordonAgent,
     Drain,
@@ -21,16 +25,12 @@ from ....protocol.messages.hosts import (
     MaintenanceWindow,
     UncordonAgent,
 )
-from ....protocol.messages.quotas import Quota, UpdateQuotas
-from ....protocol.messages.values import Unavailability
-from ....protocol.messages.watching import AgentRow
-from ....protocol.resources.bundle import MAX_SCALAR_MILLI, MILLI
-from ....protocol.validation.hosts import MAX_DRAIN_MS, NOT_CORDONED, canonical, check_maintenance, machine_ids
-from ....protocol.validation.quotas import INVALID, overcommitment, quota_error, updated
-from ...gateway.answers import CallError
-from ...gateway.mirroring.mirror import COUNTED_OUT
-from ...gateway.mirroring.mirrored_state import MirroredState
-from ..conversion.translation import Json, present, unavailability_json
+from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
+from mesos_actor.protocol.messages.values import Unavailability
+from mesos_actor.protocol.messages.watching import AgentRow
+from mesos_actor.protocol.resources.bundle import MAX_SCALAR_MILLI, MILLI
+from mesos_actor.protocol.validation.hosts import MAX_DRAIN_MS, NOT_CORDONED, canonical, check_maintenance, machine_ids
+from mesos_actor.protocol.validation.quotas import INVALID, overcommitment, quota_error, updated
 
 AGENT_CALLS = ("DEACTIVATE_AGENT", "DRAIN_AGENT", "REACTIVATE_AGENT")
 ACTIONS = {"UPDATE_MAINTENANCE_SCHEDULE": "replace", "START_MAINTENANCE": "down", "STOP_MAINTENANCE": "up"}

@@ -11,9 +11,9 @@ from typing import Any
 from msgspec import Raw
 from msgspec.json import decode, encode
 
-from ...gateway.answers import JSON
-from ..encoding.codec import WRITERS
-from ..encoding.schema import message
+from mesos_actor.features.gateway.answers import JSON
+from mesos_actor.features.mesos_api.encoding.codec import WRITERS
+from mesos_actor.features.mesos_api.encoding.schema import message
 
 BYTES = 2
 """The wire type of messages in protobuf."""

@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 from msgspec.json import encode
 
-from ....actors.actor import SECOND_US
-from ....actors.inspection.consumption import consumption
-from ....actors.metrics.mesos_names import MESSAGE_METRICS
-from ....actors.metrics.series import (
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.inspection.consumption import consumption
+from mesos_actor.actors.metrics.mesos_names import MESSAGE_METRICS
+from mesos_actor.actors.metrics.series import (
     UNITS,
     Histogram,
     Metrics,
@@ -23,13 +23,8 @@ from ....actors.metrics.series import (
     scalar_sums,
     series,
 )
-from ....protocol.ids import FrameworkId
-from ....protocol.messages.http import HostLoad
-from ....protocol.messages.watching import AgentRow, ExecutorRow, TaskRow
-from ....protocol.resources.bundle import MILLI
-from ....protocol.task_state import TERMINAL, TaskState
-from ...gateway.metrics.traffic import COUNTERS, with_sums
-from ...gateway.mirroring.mirror import (
+from mesos_actor.features.gateway.metrics.traffic import COUNTERS, with_sums
+from mesos_actor.features.gateway.mirroring.mirror import (
     AgentAdded,
     AgentRemoved,
     Event,
@@ -38,8 +33,13 @@ from ...gateway.mirroring.mirror import (
     TaskAdded,
     TaskUpdated,
 )
-from ...gateway.mirroring.mirrored_state import MirroredFramework, MirroredState
-from ..conversion.mesos_names import is_active, is_listed
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredFramework, MirroredState
+from mesos_actor.features.mesos_api.conversion.mesos_names import is_active, is_listed
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.http import HostLoad
+from mesos_actor.protocol.messages.watching import AgentRow, ExecutorRow, TaskRow
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
 MEASURED = ("cpus", "mem", "disk", "gpus")
 ENDS = ("dropped", "error", "failed", "finished", "gone", "gone_by_operator", "killed", "lost")

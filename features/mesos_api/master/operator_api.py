@@ -9,20 +9,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from ....actors.actor import Context
-from ....protocol.ids import AgentId, FrameworkId, OperationId, Role, role_error
-from ....protocol.messages.clients import MarkAgentGone, SetRoleWeight
-from ....protocol.messages.http import HttpRequest
-from ....protocol.messages.scheduler import Teardown
-from ....protocol.resources.bundle import MILLI
-from ...gateway.answers import CallError, answer_data, only_reading
-from ...gateway.orders import Orders
-from ..conversion.operations import OPERATOR_CALLS, operations_message, resource_order
-from ..conversion.translation import Json
-from ..encoding.codec import READERS, accepted_kind, check_post
-from .event_streams import EventStreams
-from .facts import Facts
-from .hosts_and_quotas import (
+from mesos_actor.actors.actor import Context
+from mesos_actor.features.gateway.answers import CallError, answer_data, only_reading
+from mesos_actor.features.gateway.orders import Orders
+from mesos_actor.features.mesos_api.conversion.operations import OPERATOR_CALLS, operations_message, resource_order
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.encoding.codec import READERS, accepted_kind, check_post
+from mesos_actor.features.mesos_api.master.event_streams import EventStreams
+from mesos_actor.features.mesos_api.master.facts import Facts
+from mesos_actor.features.mesos_api.master.hosts_and_quotas import (
     HOST_CALLS,
     QUOTA_CALLS,
     cluster_status_json,
@@ -31,9 +26,14 @@ from .hosts_and_quotas import (
     quota_status,
     schedule_json,
 )
-from .message_parts import PartWriter
-from .operator_messages import OperatorReads, weights_message
-from .process_endpoints import reply_to
+from mesos_actor.features.mesos_api.master.message_parts import PartWriter
+from mesos_actor.features.mesos_api.master.operator_messages import OperatorReads, weights_message
+from mesos_actor.features.mesos_api.master.process_endpoints import reply_to
+from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, Role, role_error
+from mesos_actor.protocol.messages.clients import MarkAgentGone, SetRoleWeight
+from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.resources.bundle import MILLI
 
 MAX_MILLI = 1_000_000_000
 """The largest weight that masters take, in thousandths."""

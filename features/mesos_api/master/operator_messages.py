@@ -5,14 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from ....actors.actor import SECOND_US
-from ....protocol.ids import Principal, Role
-from ....protocol.messages.values import FrameworkInfo
-from ....protocol.messages.watching import AgentRow, ExecutorRow, FrameworkRow, OfferRow, TaskRow
-from ....protocol.resources.bundle import MILLI, Resource, Resources, total
-from ...gateway.mirroring.mirror import Mirror, Transition
-from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework, MirroredState
-from ..conversion.mesos_names import (
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.features.gateway.mirroring.mirror import Mirror, Transition
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework, MirroredState
+from mesos_actor.features.mesos_api.conversion.mesos_names import (
     AGENT_CAPABILITIES,
     MESOS_VERSION,
     RECOVERING,
@@ -27,7 +23,7 @@ from ..conversion.mesos_names import (
     source_of,
     transitions,
 )
-from ..conversion.translation import (
+from mesos_actor.features.mesos_api.conversion.translation import (
     Json,
     add_address,
     attributes_json,
@@ -37,10 +33,14 @@ from ..conversion.translation import (
     present,
     url_json,
 )
-from ..encoding.schema import Enum, definition
-from .endpoint_json import full, full_by_role
-from .hosts_and_quotas import cordon_fields
-from .message_parts import KeptTexts, PartWriter
+from mesos_actor.features.mesos_api.encoding.schema import Enum, definition
+from mesos_actor.features.mesos_api.master.endpoint_json import full, full_by_role
+from mesos_actor.features.mesos_api.master.hosts_and_quotas import cordon_fields
+from mesos_actor.features.mesos_api.master.message_parts import KeptTexts, PartWriter
+from mesos_actor.protocol.ids import Principal, Role
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.messages.watching import AgentRow, ExecutorRow, FrameworkRow, OfferRow, TaskRow
+from mesos_actor.protocol.resources.bundle import MILLI, Resource, Resources, total
 
 
 def time_info(time_us: int) -> Json:

@@ -8,16 +8,16 @@ from typing import Any
 
 from msgspec.json import encode
 
-from ....actors.actor import Context
-from ....actors.metrics.series import Metrics, mesos_named
-from ....protocol.messages.http import HttpRequest
-from ....protocol.ownership import TRUSTED
-from ...gateway.answers import STATUS_TEXTS, CallError, answer, answer_data
-from ...gateway.routes import Route, query_of
-from ..conversion.mesos_names import MESOS_VERSION
-from ..conversion.translation import Json
-from ..encoding.codec import WRITERS, accepted_kind
-from .metrics import Family
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.metrics.series import Metrics, mesos_named
+from mesos_actor.features.gateway.answers import STATUS_TEXTS, CallError, answer, answer_data
+from mesos_actor.features.gateway.routes import Route, query_of
+from mesos_actor.features.mesos_api.conversion.mesos_names import MESOS_VERSION
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.encoding.codec import WRITERS, accepted_kind
+from mesos_actor.features.mesos_api.master.metrics import Family
+from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.ownership import TRUSTED
 
 VERSION: Json = {
     "version": MESOS_VERSION,
@@ -111,7 +111,9 @@ class ProcessEndpoints:
         self._measure(ctx, request.exchange, lambda ctx, found: answer_json(ctx, request, mesos_named(found)))
 
     def _metrics(self, ctx: Context, request: HttpRequest) -> None:
-        from .prometheus import Scrape  # a process that nobody scrapes does not pay for the library
+        from mesos_actor.features.mesos_api.master.prometheus import (
+            Scrape,  # a process that nobody scrapes does not pay for the library
+        )
 
         open_metrics = OPEN_METRICS in request.headers.get("accept", "")
         kind = f"{OPEN_METRICS}; version=1.0.0" if open_metrics else "text/plain; version=0.0.4"

@@ -9,8 +9,8 @@ from prometheus_client import generate_latest
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.openmetrics import exposition as openmetrics
 
-from ....actors.metrics.series import FAMILIES, PREFIX, SUFFIXES, Metrics, parse_series
-from .metrics import MEASURED, Family
+from mesos_actor.actors.metrics.series import FAMILIES, PREFIX, SUFFIXES, Metrics, parse_series
+from mesos_actor.features.mesos_api.master.metrics import MEASURED, Family
 
 PLAIN = ("system/", "registrar/", "allocator/mesos/allocation_run_", "master/event_queue_")
 """Prefixes of Mesos' metrics that become gauges of the same name."""

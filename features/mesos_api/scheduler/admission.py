@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from ....actors.actor import SECOND_US, Context, handles
-from ....protocol.decoded_size import decoded_bytes
-from ....protocol.ids import Address, OperationId, Principal
-from ....protocol.messages.clients import Leader, WhoLeads
-from ....protocol.messages.http import HttpRequest
-from ....protocol.senders import Sender
-from ...gateway.answers import CallError
-from ..conversion.translation import Json
+from mesos_actor.actors.actor import SECOND_US, Context, handles
+from mesos_actor.features.gateway.answers import CallError
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.protocol.decoded_size import decoded_bytes
+from mesos_actor.protocol.ids import Address, OperationId, Principal
+from mesos_actor.protocol.messages.clients import Leader, WhoLeads
+from mesos_actor.protocol.messages.http import HttpRequest
+from mesos_actor.protocol.senders import Sender
 
 MAX_SUBSCRIPTIONS = 4_096
 """Limit on one principal's subscriptions, including those that the leader has not accepted yet."""

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ....actors.actor import Context
-from ....protocol.ids import local
-from ....protocol.messages.http import ClosePeer, HttpChunks, HttpResponse, PeerMessage
-from ...gateway.answers import HTTP
-from ..conversion.translation import Json
-from ..encoding.codec import WRITERS, write_protobuf
-from ..encoding.recordio import record
+from mesos_actor.actors.actor import Context
+from mesos_actor.features.gateway.answers import HTTP
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.encoding.codec import WRITERS, write_protobuf
+from mesos_actor.features.mesos_api.encoding.recordio import record
+from mesos_actor.protocol.ids import local
+from mesos_actor.protocol.messages.http import ClosePeer, HttpChunks, HttpResponse, PeerMessage
 
 LIBPROCESS = local("libprocess")
 """The port that sends to native drivers."""

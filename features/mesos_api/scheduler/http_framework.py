@@ -12,11 +12,42 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from ....actors.actor import SECOND_US, Actor, Context, handles
-from ....actors.framework_parts.update_dedup import Deliveries
-from ....actors.leader_search import LeaderSearch
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import (
+from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
+from mesos_actor.actors.framework_parts.update_dedup import Deliveries
+from mesos_actor.actors.leader_search import LeaderSearch
+from mesos_actor.features.mesos_api.conversion.container_translation import ignored_fields
+from mesos_actor.features.mesos_api.conversion.mesos_names import as_in_mesos
+from mesos_actor.features.mesos_api.conversion.operations import KINDS, operation_of, status_event
+from mesos_actor.features.mesos_api.conversion.translation import (
+    LOST_STATES,
+    REMOTE,
+    REMOTE_REFUSE_MS,
+    Capabilities,
+    Json,
+    add_address,
+    capabilities_of,
+    domain_field,
+    duration_ms,
+    framework_info,
+    is_remote,
+    offer_json,
+    status_json,
+    uuid_of,
+    wait_status,
+)
+from mesos_actor.features.mesos_api.scheduler.inverse_offers import InverseOfferBook
+from mesos_actor.features.mesos_api.scheduler.live_tasks import MAX_TASKS, LiveTasks
+from mesos_actor.features.mesos_api.scheduler.subscription_rules import (
+    EXCLUDED,
+    MAX_CONSTRAINTS,
+    OfferConstraints,
+    SubscribeRequest,
+    subscription_error,
+)
+from mesos_actor.features.mesos_api.scheduler.task_groups import group_of, offered_task
+from mesos_actor.features.mesos_api.scheduler.task_sizes import TOO_SMALL, OfferFilters, requested_sizes
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import (
     Address,
     AgentId,
     ExecutorId,
@@ -29,12 +60,17 @@ from ....protocol.ids import (
     local,
     node_of,
 )
-from ....protocol.messages.base import Message
-from ....protocol.messages.bounds import MAX_FEW, MAX_NAME_CHARS
-from ....protocol.messages.hosts import AnswerInverseOffer, InverseOffers
-from ....protocol.messages.http import FrameworkCall, FrameworkOpened, FrameworkOver, HttpGone
-from ....protocol.messages.operations import AcknowledgeOperation, OperationStatus, OperationUpdate, ReconcileOperations
-from ....protocol.messages.scheduler import (
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_NAME_CHARS
+from mesos_actor.protocol.messages.hosts import AnswerInverseOffer, InverseOffers
+from mesos_actor.protocol.messages.http import FrameworkCall, FrameworkOpened, FrameworkOver, HttpGone
+from mesos_actor.protocol.messages.operations import (
+    AcknowledgeOperation,
+    OperationStatus,
+    OperationUpdate,
+    ReconcileOperations,
+)
+from mesos_actor.protocol.messages.scheduler import (
     Accept,
     Acknowledge,
     AgentLost,
@@ -59,36 +95,11 @@ from ....protocol.messages.scheduler import (
     Unsubscribe,
     Update,
 )
-from ....protocol.messages.values import DEFAULT_REFUSE_MS, MAX_REFUSE_MS, Filters, Launch, Offer, Status, Task
-from ....protocol.resources.bundle import Resources, total
-from ....protocol.resources.operations import ResourceOperation
-from ....protocol.senders import Sender
-from ....protocol.task_state import LATEST_STATE, TERMINAL, Reason, Source, TaskState
-from ..conversion.container_translation import ignored_fields
-from ..conversion.mesos_names import as_in_mesos
-from ..conversion.operations import KINDS, operation_of, status_event
-from ..conversion.translation import (
-    LOST_STATES,
-    REMOTE,
-    REMOTE_REFUSE_MS,
-    Capabilities,
-    Json,
-    add_address,
-    capabilities_of,
-    domain_field,
-    duration_ms,
-    framework_info,
-    is_remote,
-    offer_json,
-    status_json,
-    uuid_of,
-    wait_status,
-)
-from .inverse_offers import InverseOfferBook
-from .live_tasks import MAX_TASKS, LiveTasks
-from .subscription_rules import EXCLUDED, MAX_CONSTRAINTS, OfferConstraints, SubscribeRequest, subscription_error
-from .task_groups import group_of, offered_task
-from .task_sizes import TOO_SMALL, OfferFilters, requested_sizes
+from mesos_actor.protocol.messages.values import DEFAULT_REFUSE_MS, MAX_REFUSE_MS, Filters, Launch, Offer, Status, Task
+from mesos_actor.protocol.resources.bundle import Resources, total
+from mesos_actor.protocol.resources.operations import ResourceOperation
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.task_state import LATEST_STATE, TERMINAL, Reason, Source, TaskState
 
 HEARTBEAT_US = 15 * SECOND_US
 """Interval of HEARTBEAT events (Mesos: DEFAULT_HEARTBEAT_INTERVAL, src/master/constants.hpp)."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ....actors.actor import Context
-from ....protocol.ids import AgentId
-from ....protocol.messages.hosts import InverseOffer
-from ..conversion.translation import Json, unavailability_json, url_json
+from mesos_actor.actors.actor import Context
+from mesos_actor.features.mesos_api.conversion.translation import Json, unavailability_json, url_json
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.hosts import InverseOffer
 
 
 class InverseOfferBook:

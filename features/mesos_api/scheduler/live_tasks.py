@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ....protocol.ids import AgentId, FrameworkId, TaskId
-from ....protocol.messages.base import Message
-from ....protocol.messages.bounds import MAX_ID_CHARS, MAX_MANY
-from ....protocol.messages.scheduler import Kill, Reconcile
-from ....protocol.messages.values import Status
-from ....protocol.task_state import TERMINAL, Reason, TaskState
-from ..conversion.translation import LOST_STATES
+from mesos_actor.features.mesos_api.conversion.translation import LOST_STATES
+from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS, MAX_MANY
+from mesos_actor.protocol.messages.scheduler import Kill, Reconcile
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
 
 MAX_TASKS = MAX_MANY
 """Limit on tracked tasks: as many as one Reconcile holds. Further tasks are left to the client's own reconciliation."""

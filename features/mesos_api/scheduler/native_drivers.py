@@ -11,20 +11,20 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from ....actors.actor import Context, handles
-from ....protocol.ids import Address
-from ....protocol.messages.http import ClosePeer, FrameworkCall, HttpGone, HttpRequest, PeerGone
-from ....protocol.ownership import may_act_for
-from ....protocol.senders import Sender
-from ....protocol.validation.network import MAX_PORT
-from ...gateway.answers import CallError, answer
-from ...gateway.routes import SCHEDULER, Route
-from ..conversion.translation import Json
-from ..encoding.codec import check_call, read_protobuf
-from .admission import Admission
-from .event_channels import LIBPROCESS, DriverMessages
-from .http_framework import HttpFramework
-from .subscription_rules import SubscribeRequest, owner_of, subscription_error
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.features.gateway.answers import CallError, answer
+from mesos_actor.features.gateway.routes import SCHEDULER, Route
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.encoding.codec import check_call, read_protobuf
+from mesos_actor.features.mesos_api.scheduler.admission import Admission
+from mesos_actor.features.mesos_api.scheduler.event_channels import LIBPROCESS, DriverMessages
+from mesos_actor.features.mesos_api.scheduler.http_framework import HttpFramework
+from mesos_actor.features.mesos_api.scheduler.subscription_rules import SubscribeRequest, owner_of, subscription_error
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.http import ClosePeer, FrameworkCall, HttpGone, HttpRequest, PeerGone
+from mesos_actor.protocol.ownership import may_act_for
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.validation.network import MAX_PORT
 
 CALL = "mesos.scheduler.Call"
 MAILBOX = "native-framework-"

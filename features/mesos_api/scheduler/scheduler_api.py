@@ -8,9 +8,22 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from ....actors.actor import Context, handles
-from ....protocol.ids import Address, FrameworkId, Principal
-from ....protocol.messages.http import (
+from mesos_actor.actors.actor import Context, handles
+from mesos_actor.features.gateway.answers import HTTP, CallError, answer
+from mesos_actor.features.mesos_api.conversion.translation import Json, shown_uuid
+from mesos_actor.features.mesos_api.encoding.codec import READERS, accepted_kind, check_post
+from mesos_actor.features.mesos_api.scheduler.admission import Admission
+from mesos_actor.features.mesos_api.scheduler.event_channels import EventStream
+from mesos_actor.features.mesos_api.scheduler.http_framework import HttpFramework
+from mesos_actor.features.mesos_api.scheduler.subscription_rules import (
+    SubscribeRequest,
+    check_owner,
+    owner_of,
+    subscription_error,
+    update_error,
+)
+from mesos_actor.protocol.ids import Address, FrameworkId, Principal
+from mesos_actor.protocol.messages.http import (
     FrameworkCall,
     FrameworkOpened,
     FrameworkOver,
@@ -19,14 +32,7 @@ from ....protocol.messages.http import (
     HttpRequest,
     HttpResponse,
 )
-from ....protocol.senders import Sender
-from ...gateway.answers import HTTP, CallError, answer
-from ..conversion.translation import Json, shown_uuid
-from ..encoding.codec import READERS, accepted_kind, check_post
-from .admission import Admission
-from .event_channels import EventStream
-from .http_framework import HttpFramework
-from .subscription_rules import SubscribeRequest, check_owner, owner_of, subscription_error, update_error
+from mesos_actor.protocol.senders import Sender
 
 MAX_REMOVED = 1_000
 """Limit on remembered ids of disconnected frameworks; the oldest is forgotten."""

@@ -6,17 +6,17 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
-from ....actors.constraints import matcher
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Principal, id_error, role_error
-from ....protocol.messages.bounds import MAX_FEW
-from ....protocol.messages.values import Offer
-from ....protocol.ownership import may_act_for
-from ....protocol.validation.rules import framework_error
-from ...gateway.answers import CallError
-from ..conversion.translation import Json, capabilities_of, domain_field, framework_info
-from .event_channels import EventChannel
-from .task_sizes import OfferFilters
+from mesos_actor.actors.constraints import matcher
+from mesos_actor.features.gateway.answers import CallError
+from mesos_actor.features.mesos_api.conversion.translation import Json, capabilities_of, domain_field, framework_info
+from mesos_actor.features.mesos_api.scheduler.event_channels import EventChannel
+from mesos_actor.features.mesos_api.scheduler.task_sizes import OfferFilters
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Principal, id_error, role_error
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.values import Offer
+from mesos_actor.protocol.ownership import may_act_for
+from mesos_actor.protocol.validation.rules import framework_error
 
 MAX_FAILOVER_TIMEOUT_S = 1e9
 """The longest failover timeout, about 32 years (Mesos: 292 years, 64 bits of nanoseconds)."""

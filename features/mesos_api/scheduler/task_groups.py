@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import id_error
-from ....protocol.messages.values import ContainerSpec, Launch, Offer, Task
-from ....protocol.validation.network import BRIDGE
-from ....protocol.validation.task_group import MAX_GROUP_TASKS, TOO_LARGE, sharing_error
-from ..conversion.container_translation import bridge_of, port_mappings_of
-from ..conversion.operations import with_volumes
-from ..conversion.translation import Json, resources_of, task_of
+from mesos_actor.features.mesos_api.conversion.container_translation import bridge_of, port_mappings_of
+from mesos_actor.features.mesos_api.conversion.operations import with_volumes
+from mesos_actor.features.mesos_api.conversion.translation import Json, resources_of, task_of
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import id_error
+from mesos_actor.protocol.messages.values import ContainerSpec, Launch, Offer, Task
+from mesos_actor.protocol.validation.network import BRIDGE
+from mesos_actor.protocol.validation.task_group import MAX_GROUP_TASKS, TOO_LARGE, sharing_error
 
 
 def group_of(operation: Json, framework_id: str, offer: Offer | None, name: str) -> Launch:

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.bounds import MAX_STATED_KINDS, MAX_STATED_SIZES
-from ....protocol.messages.values import Offer
-from ....protocol.resources.bundle import Resources
-from ..conversion.translation import Json, resources_of
+from mesos_actor.features.mesos_api.conversion.translation import Json, resources_of
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.bounds import MAX_STATED_KINDS, MAX_STATED_SIZES
+from mesos_actor.protocol.messages.values import Offer
+from mesos_actor.protocol.resources.bundle import Resources
 
 TOO_SMALL = "the offer is below the framework's offer_filters"
 

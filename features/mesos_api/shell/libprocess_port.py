@@ -11,12 +11,12 @@ import socket
 import struct
 from collections.abc import Callable, Mapping
 
-from ....protocol.ids import Address, Principal, local
-from ....protocol.messages.base import Message
-from ....protocol.messages.http import ClosePeer, PeerGone, PeerMessage
-from ....protocol.ports import BasePort
-from ....protocol.senders import Sender, may_send
-from ...gateway.shell.driver_marks import UNKNOWN
+from mesos_actor.features.gateway.shell.driver_marks import UNKNOWN
+from mesos_actor.protocol.ids import Address, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import ClosePeer, PeerGone, PeerMessage
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender, may_send
 
 GATEWAY = local("gateway")
 CONNECT_TIMEOUT_S = 10.0

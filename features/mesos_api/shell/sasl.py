@@ -23,21 +23,21 @@ from collections.abc import Mapping
 
 import msgspec
 
-from ....protocol.ids import Principal
-from ....protocol.messages.http import ClosePeer, HttpResponse, PeerGone, PeerMessage
-from ....protocol.validation.network import MAX_PORT
-from ....transport.security import ANONYMOUS
-from ...gateway.answers import HTTP, CallError
-from ...gateway.shell.credentials import PROXY_HEADERS, Credentials
-from ...gateway.shell.driver_marks import DriverMarks
-from ...gateway.shell.fair_queue import FairQueue
-from ...gateway.shell.http_connection import HttpConnection
-from ...gateway.shell.http_exchange import Exchange
-from ...gateway.shell.http_server import HttpServer
-from ..conversion.translation import Json
-from ..encoding.codec import read_protobuf, write_protobuf
-from ..scheduler.event_channels import LIBPROCESS
-from ..scheduler.native_drivers import PEER as DRIVER
+from mesos_actor.features.gateway.answers import HTTP, CallError
+from mesos_actor.features.gateway.shell.credentials import PROXY_HEADERS, Credentials
+from mesos_actor.features.gateway.shell.driver_marks import DriverMarks
+from mesos_actor.features.gateway.shell.fair_queue import FairQueue
+from mesos_actor.features.gateway.shell.http_connection import HttpConnection
+from mesos_actor.features.gateway.shell.http_exchange import Exchange
+from mesos_actor.features.gateway.shell.http_server import HttpServer
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.encoding.codec import read_protobuf, write_protobuf
+from mesos_actor.features.mesos_api.scheduler.event_channels import LIBPROCESS
+from mesos_actor.features.mesos_api.scheduler.native_drivers import PEER as DRIVER
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.messages.http import ClosePeer, HttpResponse, PeerGone, PeerMessage
+from mesos_actor.protocol.validation.network import MAX_PORT
+from mesos_actor.transport.security import ANONYMOUS
 
 PREFIX = "/master/mesos.internal.Authenticat"
 MECHANISM = "CRAM-MD5"

@@ -19,10 +19,10 @@ from kazoo.exceptions import KazooException
 from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.security import READ_ACL_UNSAFE, Permissions, make_digest_acl
 
-from ....runtime.config_values import host_and_port, without_password
-from ....runtime.logs import Log
-from ..encoding.codec import write_json
-from ..master.facts import Facts
+from mesos_actor.features.mesos_api.encoding.codec import write_json
+from mesos_actor.features.mesos_api.master.facts import Facts
+from mesos_actor.runtime.config_values import host_and_port, without_password
+from mesos_actor.runtime.logs import Log
 
 TIMEOUT_S = 10.0
 """Timeout of the session (Mesos: --zk_session_timeout) and of each request."""

@@ -8,21 +8,21 @@ import secrets
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from ....protocol.errors import Unavailable
-from ....protocol.ids import Address, Principal
-from ....protocol.known_masters import KnownMasters
-from ....protocol.ownership import LOCAL
-from ....runtime.logs import Log
-from ....runtime.loop import Runtime
-from ....runtime.supervisor import Supervisor
-from ....transport import master_list
-from ....transport.security import Keys
-from ....transport.transport import Deliver, LinkLost
-from ....transport.zmq import ZmqTransport
-from ...gateway.shell.http_server import HttpServer
-from ..local import PageServer
-from .files import page_files
-from .reports import ReportPort
+from mesos_actor.features.gateway.shell.http_server import HttpServer
+from mesos_actor.features.page.local import PageServer
+from mesos_actor.features.page.shell.files import page_files
+from mesos_actor.features.page.shell.reports import ReportPort
+from mesos_actor.protocol.errors import Unavailable
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.known_masters import KnownMasters
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.loop import Runtime
+from mesos_actor.runtime.supervisor import Supervisor
+from mesos_actor.transport import master_list
+from mesos_actor.transport.security import Keys
+from mesos_actor.transport.transport import Deliver, LinkLost
+from mesos_actor.transport.zmq import ZmqTransport
 
 LOOPBACK = "127.0.0.1"
 TOKEN_BYTES = 24

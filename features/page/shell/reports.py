@@ -17,32 +17,32 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from ....protocol.curves import Curve
-from ....protocol.errors import MesosActorError, NotFound
-from ....protocol.ids import Address, OperationId, Principal, Role
-from ....protocol.messages.base import Message
-from ....protocol.messages.history import QueryHistory
-from ....protocol.messages.jobs import ReadJob
-from ....protocol.messages.page import ReadReport
-from ....protocol.messages.questions import OperationResult, Query
-from ....protocol.ports import Outlet
-from ....protocol.senders import Sender, may_send
-from ....runtime.client import Client
-from ....transport.key_ring import KeyRing
-from ....transport.security import Keys
-from ...curves.shell.reading import choose_drawn, read_curves
-from ...gateway.mirroring.mirror import Mirror
-from ...jobs.shell.lookup import attempts_of, latest_run
-from ...jobs.shell.report import ReadRights, read_report
-from ...jobs.shell.tasks import JobTarget, tasks_of_attempt
-from ..budget import Budget
-from ..lookups import info_of, on_behalf
-from ..visibility import Visibility
+from mesos_actor.features.curves.shell.reading import choose_drawn, read_curves
+from mesos_actor.features.gateway.mirroring.mirror import Mirror
+from mesos_actor.features.jobs.shell.lookup import attempts_of, latest_run
+from mesos_actor.features.jobs.shell.report import ReadRights, read_report
+from mesos_actor.features.jobs.shell.tasks import JobTarget, tasks_of_attempt
+from mesos_actor.features.page.budget import Budget
+from mesos_actor.features.page.lookups import info_of, on_behalf
+from mesos_actor.features.page.visibility import Visibility
+from mesos_actor.protocol.curves import Curve
+from mesos_actor.protocol.errors import MesosActorError, NotFound
+from mesos_actor.protocol.ids import Address, OperationId, Principal, Role
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.history import QueryHistory
+from mesos_actor.protocol.messages.jobs import ReadJob
+from mesos_actor.protocol.messages.page import ReadReport
+from mesos_actor.protocol.messages.questions import OperationResult, Query
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.client import Client
+from mesos_actor.transport.key_ring import KeyRing
+from mesos_actor.transport.security import Keys
 
 if TYPE_CHECKING:
-    from ....protocol.rows import Amounts
-    from ....protocol.rows.jobs import JobRow
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows import Amounts
+    from mesos_actor.protocol.rows.jobs import JobRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 ACCEPTS: dict[type[Message], Sender] = {ReadReport: Sender.PORT}
 THREADS = 4

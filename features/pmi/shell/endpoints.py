@@ -10,8 +10,8 @@ import select
 import socket
 from collections.abc import Callable, Mapping
 
-from ....protocol import environment
-from ..world import World
+from mesos_actor.features.pmi.world import World
+from mesos_actor.protocol import environment
 
 _URI_VERSIONS = ("2", "21", "3", "4", "41")
 """A PMIx client looks for the variable of the newest protocol that it knows."""
@@ -87,7 +87,7 @@ class Endpoints:
             return
 
         try:
-            from .server import NodeServer
+            from mesos_actor.features.pmi.shell.server import NodeServer
 
             server = NodeServer(self.world, self.node, env, on_abort, has_hub=has_hub)
             server.run(self._pmi1_sockets, self._pmix_listener, self._exit_reader)

@@ -16,11 +16,11 @@ import threading
 from collections.abc import Mapping
 from typing import NoReturn
 
-from ....isolation.launcher.spawn import execute
-from ....isolation.portable_calls import pidfd_open, pidfd_send_signal
-from ....protocol import environment
-from ..world import World
-from .endpoints import Endpoints
+from mesos_actor.features.pmi.shell.endpoints import Endpoints
+from mesos_actor.features.pmi.world import World
+from mesos_actor.isolation.launcher.spawn import execute
+from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
+from mesos_actor.protocol import environment
 
 TERM_AFTER_S = 5
 """After an abort. Usually the gang is stopped before, and so its report names the rank that has failed first."""

@@ -7,9 +7,9 @@ import contextlib
 import socket
 from collections.abc import Callable
 
-from ..coordinator import Abort, Coordinator, Exited, Message
-from ..world import World
-from .link import Link
+from mesos_actor.features.pmi.coordinator import Abort, Coordinator, Exited, Message
+from mesos_actor.features.pmi.shell.link import Link
+from mesos_actor.features.pmi.world import World
 
 MAX_STRANGERS = 64
 """Connections in their handshake, beside one for each node. A further one displaces the oldest."""

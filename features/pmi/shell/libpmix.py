@@ -15,10 +15,10 @@ from ctypes import CFUNCTYPE, POINTER, byref, c_char_p, c_int, c_size_t, c_uint1
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ....protocol import environment
-from ....protocol.errors import MesosActorError
-from ..coordinator import Abort, Fence, Finalized, Initialized, Message
-from ..world import World
+from mesos_actor.features.pmi.coordinator import Abort, Fence, Finalized, Initialized, Message
+from mesos_actor.features.pmi.world import World
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.errors import MesosActorError
 
 PROTOCOL = "PMIx"
 LIBRARY = "libpmix.so.2"

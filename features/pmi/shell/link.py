@@ -18,7 +18,7 @@ import msgspec
 from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
-from ..coordinator import Message
+from mesos_actor.features.pmi.coordinator import Message
 
 CHALLENGE_BYTES = 32
 MAX_GREETING_BYTES = 64

@@ -14,12 +14,12 @@ import time
 from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping
 
-from .. import pmi1
-from ..coordinator import Abort, Exited, Fence, Finalized, Initialized, Message
-from ..world import World
-from . import libpmix
-from .hub import MAX_STRANGERS, Hub, open_listener
-from .link import HANDSHAKE_S, Link
+from mesos_actor.features.pmi import pmi1
+from mesos_actor.features.pmi.coordinator import Abort, Exited, Fence, Finalized, Initialized, Message
+from mesos_actor.features.pmi.shell import libpmix
+from mesos_actor.features.pmi.shell.hub import MAX_STRANGERS, Hub, open_listener
+from mesos_actor.features.pmi.shell.link import HANDSHAKE_S, Link
+from mesos_actor.features.pmi.world import World
 
 JOIN_WITHIN_S = 600
 """The hub of a gang opens only when its last rank calls MPI_Init."""

@@ -7,13 +7,13 @@ import shlex
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.messages.hosts import CallProvider, Pool, ProviderAnswer
-from ....transport.invitations import Token
-from ..spec import CommandTable, Ec2Table, PoolFile, SlurmTable
-from ..survey import describe_host
-from .commands import CommandProvider
-from .provider import PoolFacts, Provider, ProviderError
-from .slurm import SlurmProvider
+from mesos_actor.features.pools.shell.commands import CommandProvider
+from mesos_actor.features.pools.shell.provider import PoolFacts, Provider, ProviderError
+from mesos_actor.features.pools.shell.slurm import SlurmProvider
+from mesos_actor.features.pools.spec import CommandTable, Ec2Table, PoolFile, SlurmTable
+from mesos_actor.features.pools.survey import describe_host
+from mesos_actor.protocol.messages.hosts import CallProvider, Pool, ProviderAnswer
+from mesos_actor.transport.invitations import Token
 
 
 def make_provider(file: PoolFile, facts: PoolFacts) -> Provider:
@@ -26,7 +26,7 @@ def make_provider(file: PoolFile, facts: PoolFacts) -> Provider:
 
     assert isinstance(table, Ec2Table)
     try:
-        from .ec2 import Ec2Provider
+        from mesos_actor.features.pools.shell.ec2 import Ec2Provider
     except ImportError as error:
         raise ProviderError(f"{error}; on every master, in a checkout, run: pip install '.[ec2]'") from None
     return Ec2Provider(table, facts)

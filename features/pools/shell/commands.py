@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ..names import slot_of
-from ..spec import CommandTable
-from .provider import PoolFacts, run_program
+from mesos_actor.features.pools.names import slot_of
+from mesos_actor.features.pools.shell.provider import PoolFacts, run_program
+from mesos_actor.features.pools.spec import CommandTable
 
 
 class CommandProvider:

@@ -13,8 +13,8 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from ..spec import Ec2Table
-from .provider import PoolFacts, ProviderError
+from mesos_actor.features.pools.shell.provider import PoolFacts, ProviderError
+from mesos_actor.features.pools.spec import Ec2Table
 
 CLUSTER_TAG = "mesos-actor:cluster"
 POOL_TAG = "mesos-actor:pool"

@@ -10,14 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from ....protocol.ids import Address, Principal
-from ....protocol.messages.base import Message
-from ....protocol.messages.hosts import CallProvider, ProviderAnswer
-from ....protocol.messages.scheduler import Refused
-from ....protocol.ports import BasePort, TimerHandle
-from ....protocol.senders import Sender, may_send
-from ....transport.invitations import PREFIX, Token
-from ....transport.security import Keys
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.hosts import CallProvider, ProviderAnswer
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.ports import BasePort, TimerHandle
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.transport.invitations import PREFIX, Token
+from mesos_actor.transport.security import Keys
 
 ACCEPTS: Mapping[type[Message], Sender] = {CallProvider: Sender.PORT}
 MAX_THREADS = 1_000
@@ -73,8 +73,8 @@ class ProvidersPort(BasePort):
 
 
 def _call_provider(call: CallProvider, token: Token, timeout_s: float) -> ProviderAnswer:
-    from .calls import perform  # most masters have no pool
-    from .provider import ProviderError
+    from mesos_actor.features.pools.shell.calls import perform  # most masters have no pool
+    from mesos_actor.features.pools.shell.provider import ProviderError
 
     try:
         return perform(call, token, timeout_s)

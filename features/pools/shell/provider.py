@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from ....protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.bundle import Resources
 
 MAX_OUTPUT_BYTES = 4 << 20
 MAX_ERROR_BYTES = 4 << 10

@@ -7,10 +7,10 @@ import os
 import shlex
 import time
 
-from ....isolation.allotment import AGENT_MEM_MB
-from ....protocol.resources.bundle import MILLI
-from ..spec import SlurmTable
-from .provider import PoolFacts, run_program
+from mesos_actor.features.pools.shell.provider import PoolFacts, run_program
+from mesos_actor.features.pools.spec import SlurmTable
+from mesos_actor.isolation.allotment import AGENT_MEM_MB
+from mesos_actor.protocol.resources.bundle import MILLI
 
 ENDED_STATES = frozenset(("BF", "CA", "CD", "DL", "F", "NF", "OOM", "PR", "TO"))
 """A job in any other state may run, also in one that a later Slurm adds."""

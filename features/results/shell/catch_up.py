@@ -5,11 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from ....protocol.ids import Address, FrameworkId, OperationId
-from ....protocol.messages.containers import ArchiveAnswer, AskArchive, FileData, ReadWorkdir, ResultsSaved, SendWorkdir
-from ....protocol.ownership import LOCAL
-from ....protocol.validation.workdirs import WorkdirName
-from ..workdirs import WORKDIRS
+from mesos_actor.features.results.workdirs import WORKDIRS
+from mesos_actor.protocol.ids import Address, FrameworkId, OperationId
+from mesos_actor.protocol.messages.containers import (
+    ArchiveAnswer,
+    AskArchive,
+    FileData,
+    ReadWorkdir,
+    ResultsSaved,
+    SendWorkdir,
+)
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.validation.workdirs import WorkdirName
 
 Ask = Callable[[AskArchive, Callable[[ArchiveAnswer | None], None]], None]
 

@@ -14,18 +14,18 @@ from typing import IO
 
 from msgspec.structs import replace
 
-from ....isolation.pipeline.fetch import reopened, verify
-from ....isolation.pipeline.fetch_context import current_context
-from ....isolation.pipeline.helper_process import FetchError
-from ....protocol.fetching import SILENT_S, Progress
-from ....protocol.flow import PIECE_BYTES, STORE_WINDOW_BYTES, Download, Flow
-from ....protocol.ids import Address, FrameworkId, OperationId, Principal, local
-from ....protocol.messages.base import Message
-from ....protocol.messages.containers import ReadWorkdir, WorkdirPiece
-from ....protocol.messages.values.commands import WORKDIR_SCHEME, Uri
-from ....protocol.ports import Outlet
-from ....protocol.senders import Sender, may_send
-from ....protocol.validation.workdirs import WorkdirName
+from mesos_actor.isolation.pipeline.fetch import reopened, verify
+from mesos_actor.isolation.pipeline.fetch_context import current_context
+from mesos_actor.isolation.pipeline.helper_process import FetchError
+from mesos_actor.protocol.fetching import SILENT_S, Progress
+from mesos_actor.protocol.flow import PIECE_BYTES, STORE_WINDOW_BYTES, Download, Flow
+from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import ReadWorkdir, WorkdirPiece
+from mesos_actor.protocol.messages.values.commands import WORKDIR_SCHEME, Uri
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.protocol.validation.workdirs import WorkdirName
 
 ACCEPTS: Mapping[type[Message], Sender] = {WorkdirPiece: Sender.PORT}
 AGENT = local("agent")

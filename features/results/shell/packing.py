@@ -14,11 +14,11 @@ from io import BufferedRandom
 from itertools import islice
 from pathlib import Path
 
-from ....isolation.pipeline.paths import TEMPORARY
-from ....protocol.errors import InvalidInput
-from ....protocol.resources.text import size_text
-from ....protocol.validation.workdirs import MAX_WORKDIR_BYTES, WorkdirName
-from ....runtime.progress import activity
+from mesos_actor.isolation.pipeline.paths import TEMPORARY
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.resources.text import size_text
+from mesos_actor.protocol.validation.workdirs import MAX_WORKDIR_BYTES, WorkdirName
+from mesos_actor.runtime.progress import activity
 
 MAX_FILES = 100_000
 MAX_NAMED = 5

@@ -15,9 +15,13 @@ from typing import TypeVar
 from msgspec import DecodeError, Struct
 from msgspec.structs import replace
 
-from ....protocol.ids import Address, ContainerId, OperationId, Principal
-from ....protocol.messages.base import Message
-from ....protocol.messages.containers import (
+from mesos_actor.features.history.shell.port import Database, Retention
+from mesos_actor.features.results.shell.catch_up import CatchUp
+from mesos_actor.features.results.shell.store import ResultStore
+from mesos_actor.features.results.workdirs import GONE
+from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import (
     NOT_SAVED,
     ArchiveAnswer,
     AskArchive,
@@ -30,16 +34,12 @@ from ....protocol.messages.containers import (
     SaveResults,
     SendWorkdir,
 )
-from ....protocol.messages.scheduler import Refused
-from ....protocol.messages.values import FrameworkInfo
-from ....protocol.ownership import LOCAL
-from ....protocol.ports import Outlet
-from ....protocol.senders import Sender, may_send
-from ....protocol.validation.workdirs import WorkdirName
-from ...history.shell.port import Database, Retention
-from ..workdirs import GONE
-from .catch_up import CatchUp
-from .store import ResultStore
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.protocol.validation.workdirs import WorkdirName
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((AskArchive, ArchiveAnswer, CollectWorkdirs), Sender.KEY_HOLDER)
 MAX_SAVES = 32

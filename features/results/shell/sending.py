@@ -8,15 +8,15 @@ from contextlib import closing
 from io import BufferedRandom
 from typing import IO, Protocol
 
-from ....protocol.errors import InvalidInput, Unavailable
-from ....protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES, STORE_WINDOW_BYTES
-from ....protocol.messages.containers import SendWorkdir
-from ....protocol.messages.questions import OperationResult
-from ....protocol.validation.workdirs import WorkdirName
-from ....runtime.client import Client, new_id, refusal_error
-from ....runtime.connection import Connection
-from ....runtime.progress import activity
-from ..workdirs import GONE, INCOMPLETE
+from mesos_actor.features.results.workdirs import GONE, INCOMPLETE
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES, STORE_WINDOW_BYTES
+from mesos_actor.protocol.messages.containers import SendWorkdir
+from mesos_actor.protocol.messages.questions import OperationResult
+from mesos_actor.protocol.validation.workdirs import WorkdirName
+from mesos_actor.runtime.client import Client, new_id, refusal_error
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import activity
 
 MAX_ATTEMPTS = 10
 """How often the sending begins again without a piece having been stored."""
@@ -87,7 +87,7 @@ async def _upload(client: Client, role: str, name: WorkdirName, archive: IO[byte
 
 async def _send_to_leader(client: Client, pieces: Iterator[SendWorkdir]) -> AsyncIterator[int]:
     """Yield the size of each piece that is stored, in order, until one is lost."""
-    from ....runtime.pipeline import Pipeline
+    from mesos_actor.runtime.pipeline import Pipeline
 
     leader = client.known_leader
     flow = client.uploads.of(leader, STORE_WINDOW_BYTES)

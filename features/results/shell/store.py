@@ -15,9 +15,11 @@ from collections.abc import Sequence
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from ....protocol.flow import PIECE_BYTES
-from ....protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
-from ....protocol.messages.containers import (
+from mesos_actor.features.results.upload import normalize
+from mesos_actor.features.results.workdirs import INCOMPLETE, WORKDIRS
+from mesos_actor.protocol.flow import PIECE_BYTES
+from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
+from mesos_actor.protocol.messages.containers import (
     STREAMS,
     CollectWorkdirs,
     FileData,
@@ -28,11 +30,9 @@ from ....protocol.messages.containers import (
     ResultPiece,
     SendWorkdir,
 )
-from ....protocol.messages.values import FrameworkInfo
-from ....protocol.shared_reads import with_others
-from ....protocol.validation.workdirs import WorkdirName
-from ..upload import normalize
-from ..workdirs import INCOMPLETE, WORKDIRS
+from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.shared_reads import with_others
+from mesos_actor.protocol.validation.workdirs import WorkdirName
 
 ROW_BYTES = 200
 """What a piece counts besides its path and content."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .rows import Table, done, harmless, hint, refused
+from mesos_actor.features.slurm.known_options.rows import Table, done, harmless, hint, refused
 
 _NO_BINDING = "tasks are not bound to sockets, cores or threads"
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .rows import done, harmless
+from mesos_actor.features.slurm.known_options.rows import done, harmless
 
 INPUT = (
     done("SLURM_EXIT_ERROR SLURM_JOB_ID SLURM_TIME_FORMAT SLURM_UMASK"),

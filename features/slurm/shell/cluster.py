@@ -13,22 +13,22 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ....protocol.durations import FAILOVER_TIMEOUT_S
-from ....protocol.errors import InvalidInput, NotFound
-from ....protocol.ids import FrameworkId, Role
-from ....runtime.client import Client
-from ....runtime.connection import Connection
-from ...jobs.shell import orders
-from ...jobs.summary import has_ended, instance_of
-from ..allocation import REQUEST
-from ..hosts import Host, hosts_of, hosts_to_come, kinds_of
-from ..listing import QUERY, JobId, ListingEntry, SlurmJobRow, is_personal, jobs_of
-from ..options import BadOption
-from ..request import Request
+from mesos_actor.features.jobs.shell import orders
+from mesos_actor.features.jobs.summary import has_ended, instance_of
+from mesos_actor.features.slurm.allocation import REQUEST
+from mesos_actor.features.slurm.hosts import Host, hosts_of, hosts_to_come, kinds_of
+from mesos_actor.features.slurm.listing import QUERY, JobId, ListingEntry, SlurmJobRow, is_personal, jobs_of
+from mesos_actor.features.slurm.options import BadOption
+from mesos_actor.features.slurm.request import Request
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
+from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.ids import FrameworkId, Role
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
 
 if TYPE_CHECKING:
-    from ....protocol.instructions import AnyInstruction
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.instructions import AnyInstruction
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 MIN_JOB_AGE_S = 300
@@ -115,9 +115,9 @@ async def ask_time_limit_s(
     """Return the time limit of a new job in `role`, or of the job `framework_id`. None asks for the default. Raises
     InvalidInput if it is too long."""
     # Imported here, because `squeue` would pay for defining the messages of all orders.
-    from ....protocol.messages.clients import Needs, TimeRequest
-    from ....protocol.resources.bundle import Resources
-    from ...jobs.shell.time_limits import ask_time_limit
+    from mesos_actor.features.jobs.shell.time_limits import ask_time_limit
+    from mesos_actor.protocol.messages.clients import Needs, TimeRequest
+    from mesos_actor.protocol.resources.bundle import Resources
 
     asked_ms = None if asked_s is None else asked_s * 1_000
     partitions = tuple(partition.split(","))
@@ -184,7 +184,7 @@ async def read_jobs(
 
     jobs = list(jobs_of(await client.query(QUERY, match)))
     if age_s is None or age_s > MIN_JOB_AGE_S:
-        from .ended import add_ended_jobs  # `squeue` never needs the history
+        from mesos_actor.features.slurm.shell.ended import add_ended_jobs  # `squeue` never needs the history
 
         jobs = await add_ended_jobs(client, jobs, ids, age_s, match)
 
@@ -258,8 +258,8 @@ def unix_time_s(text: str, is_future: bool = False) -> int:
         if unit in _UNITS_S:
             return int(now.timestamp()) + int(offset or 0) * _UNITS_S[unit]
 
-    from ....runtime.moments import parse_moment
-    from .moments import to_iso  # `squeue` reads no times
+    from mesos_actor.features.slurm.shell.moments import to_iso  # `squeue` reads no times
+    from mesos_actor.runtime.moments import parse_moment
 
     iso = to_iso(text, now.date(), is_future=is_future)
     moment = parse_moment(iso, now, "next" if is_future else "today")

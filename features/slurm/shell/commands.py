@@ -6,7 +6,7 @@ import contextlib
 import os
 import sys
 
-from ....protocol.errors import NotFound
+from mesos_actor.protocol.errors import NotFound
 
 COMMANDS = (
     "sbatch",
@@ -75,7 +75,7 @@ def _wrapper_script(name_in_python: bytes, name_in_shell: bytes) -> bytes:
     """Return the content of a command's file, given the code that makes its name the first argument."""
     import shlex
 
-    from ....runtime.own_python import needed_library_path
+    from mesos_actor.runtime.own_python import needed_library_path
 
     libraries = needed_library_path()
     python = os.fsencode(sys.executable)

@@ -7,10 +7,10 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from ....protocol.errors import NotFound
-from ....runtime.client import Client
-from ...jobs.shell.lookup import describe_horizon, explain_forgotten, id_lists, read_forgotten
-from ..listing import ENDED_QUERY, JobId, SlurmJobRow, jobs_of
+from mesos_actor.features.jobs.shell.lookup import describe_horizon, explain_forgotten, id_lists, read_forgotten
+from mesos_actor.features.slurm.listing import ENDED_QUERY, JobId, SlurmJobRow, jobs_of
+from mesos_actor.protocol.errors import NotFound
+from mesos_actor.runtime.client import Client
 
 
 async def add_ended_jobs(

@@ -6,15 +6,15 @@ from typing import Any
 
 import msgspec
 
-from ....protocol.errors import Unavailable
-from ....runtime.client import Client
-from .. import hostlist
-from ..hosts import natural
-from ..listing import TRIAL_QUERY, Place
-from ..planning import batch_of
-from ..request import Request
-from ..scheduler import SlurmJob
-from .formats import date
+from mesos_actor.features.slurm import hostlist
+from mesos_actor.features.slurm.hosts import natural
+from mesos_actor.features.slurm.listing import TRIAL_QUERY, Place
+from mesos_actor.features.slurm.planning import batch_of
+from mesos_actor.features.slurm.request import Request
+from mesos_actor.features.slurm.scheduler import SlurmJob
+from mesos_actor.features.slurm.shell.formats import date
+from mesos_actor.protocol.errors import Unavailable
+from mesos_actor.runtime.client import Client
 
 MAX_TRIES = 100
 PAUSE_S = 0.2

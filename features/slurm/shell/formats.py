@@ -9,15 +9,15 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from ....protocol.errors import InvalidInput
-from .. import hostlist
-from ..allocation import Allocation, Node
-from ..hosts import natural
-from ..known_options.fields import NULL as NULL
-from ..known_options.fields import Constant
-from ..listing import CANCELLED, COMPLETING, LIVE, PENDING, STATES, ListingEntry
-from ..options import Options, split_gres
-from .cluster import belongs_to
+from mesos_actor.features.slurm import hostlist
+from mesos_actor.features.slurm.allocation import Allocation, Node
+from mesos_actor.features.slurm.hosts import natural
+from mesos_actor.features.slurm.known_options.fields import NULL as NULL
+from mesos_actor.features.slurm.known_options.fields import Constant
+from mesos_actor.features.slurm.listing import CANCELLED, COMPLETING, LIVE, PENDING, STATES, ListingEntry
+from mesos_actor.features.slurm.options import Options, split_gres
+from mesos_actor.features.slurm.shell.cluster import belongs_to
+from mesos_actor.protocol.errors import InvalidInput
 
 T = TypeVar("T")
 _MAX_TIME_S = 1 << 35

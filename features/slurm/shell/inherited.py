@@ -6,12 +6,12 @@ import os
 import re
 from collections.abc import Mapping, Sequence
 
-from ....protocol.errors import InvalidInput
-from ..allocation import IS_OF_THE_NODE
-from ..environment import without_enclosing_job
-from ..options import BadOption, Options
-from . import sandbox
-from .nodes.limits import read_limits
+from mesos_actor.features.slurm.allocation import IS_OF_THE_NODE
+from mesos_actor.features.slurm.environment import without_enclosing_job
+from mesos_actor.features.slurm.options import BadOption, Options
+from mesos_actor.features.slurm.shell import sandbox
+from mesos_actor.features.slurm.shell.nodes.limits import read_limits
+from mesos_actor.protocol.errors import InvalidInput
 
 
 def working_directory(options: Options) -> str:

@@ -9,8 +9,8 @@ import time
 from collections.abc import Callable
 from types import ModuleType
 
-from ....protocol.errors import MesosActorError, Unanswered, Unavailable
-from .commands import COMMANDS, SLURM_VERSION, UnknownJob
+from mesos_actor.features.slurm.shell.commands import COMMANDS, SLURM_VERSION, UnknownJob
+from mesos_actor.protocol.errors import MesosActorError, Unanswered, Unavailable
 
 JOB_COMMANDS = ("sbatch", "srun", "salloc")
 REPORTS = ("seff", "sprio", "sshare")
@@ -69,7 +69,7 @@ def run(name: str, *words: str) -> int:
 
 def report_error(name: str, error: Exception) -> int:
     """Print the error of the command `name`, and return its exit status."""
-    from ..options import BadOption
+    from mesos_actor.features.slurm.options import BadOption
 
     if isinstance(error, UnknownJob):
         print(f"slurm_load_jobs error: {error}", file=sys.stderr)
@@ -114,9 +114,8 @@ def _run_command(name: str, words: list[str]) -> int:
     import gc
 
     from mesos_actor._version import __version__
-
-    from ..environment import input_variables
-    from ..options import hint_warnings, parse, read_count, usage, with_variables
+    from mesos_actor.features.slurm.environment import input_variables
+    from mesos_actor.features.slurm.options import hint_warnings, parse, read_count, usage, with_variables
 
     gc.set_threshold(100_000)  # nearly all that imports create stays in use
     command = load_command(name)

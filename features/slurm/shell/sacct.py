@@ -9,21 +9,21 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from ....protocol.errors import InvalidInput
-from ....protocol.messages.history import QueryHistory
-from ....runtime.client import Client, new_id, read_pages
-from ...jobs.shell.lookup import id_lists
-from ..allocation import CLUSTER_NAME
-from ..hosts import natural
-from ..known_options.fields import SACCT_EMPTY
-from ..known_options.queries import SACCT
-from ..listing import LIVE, JobId, ListingEntry, SlurmJobRow, TaskAttempt
-from ..options import Options, parse_count, parse_time_limit, read_choice
-from . import cluster, formats
-from .ended import refuse_forgotten
-from .formats import date, duration, elapsed_s, ended_s, started_s
-from .steps.lines import script_cells, step_cells
-from .steps.records import BATCH, JobStep, has_script, parse_step_ids, read_steps
+from mesos_actor.features.jobs.shell.lookup import id_lists
+from mesos_actor.features.slurm.allocation import CLUSTER_NAME
+from mesos_actor.features.slurm.hosts import natural
+from mesos_actor.features.slurm.known_options.fields import SACCT_EMPTY
+from mesos_actor.features.slurm.known_options.queries import SACCT
+from mesos_actor.features.slurm.listing import LIVE, JobId, ListingEntry, SlurmJobRow, TaskAttempt
+from mesos_actor.features.slurm.options import Options, parse_count, parse_time_limit, read_choice
+from mesos_actor.features.slurm.shell import cluster, formats
+from mesos_actor.features.slurm.shell.ended import refuse_forgotten
+from mesos_actor.features.slurm.shell.formats import date, duration, elapsed_s, ended_s, started_s
+from mesos_actor.features.slurm.shell.steps.lines import script_cells, step_cells
+from mesos_actor.features.slurm.shell.steps.records import BATCH, JobStep, has_script, parse_step_ids, read_steps
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.history import QueryHistory
+from mesos_actor.runtime.client import Client, new_id, read_pages
 
 OPTIONS = SACCT
 DEFAULT = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode"

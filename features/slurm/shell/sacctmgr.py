@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from ....protocol.errors import InvalidInput
-from ..allocation import CLUSTER_NAME
-from ..known_options.queries import SACCTMGR
-from ..options import Options
-from . import cluster, formats
+from mesos_actor.features.slurm.allocation import CLUSTER_NAME
+from mesos_actor.features.slurm.known_options.queries import SACCTMGR
+from mesos_actor.features.slurm.options import Options
+from mesos_actor.features.slurm.shell import cluster, formats
+from mesos_actor.protocol.errors import InvalidInput
 
 OPTIONS = SACCTMGR
 SUBJECTS = {

@@ -13,21 +13,21 @@ import subprocess
 import sys
 from collections.abc import Iterator
 
-from ....protocol.errors import MesosActorError, NotFound
-from ....protocol.ids import FrameworkId, id_number
-from ....protocol.messages.scheduler import Teardown
-from ....protocol.task_state import CANCELLED
-from ....runtime.client import Client, new_id
-from ....runtime.loop_signals import loop_signals
-from .. import hostlist
-from ..allocation import REQUEST, Allocation, Node
-from ..environment import without_enclosing_job
-from ..hosts import sum_over_roles
-from ..known_options.jobs import SALLOC
-from ..listing import RELEASED, JobId
-from ..options import BadOption, Options, parse_count
-from ..request import NO_INDEX
-from . import cluster, inherited, sbatch
+from mesos_actor.features.slurm import hostlist
+from mesos_actor.features.slurm.allocation import REQUEST, Allocation, Node
+from mesos_actor.features.slurm.environment import without_enclosing_job
+from mesos_actor.features.slurm.hosts import sum_over_roles
+from mesos_actor.features.slurm.known_options.jobs import SALLOC
+from mesos_actor.features.slurm.listing import RELEASED, JobId
+from mesos_actor.features.slurm.options import BadOption, Options, parse_count
+from mesos_actor.features.slurm.request import NO_INDEX
+from mesos_actor.features.slurm.shell import cluster, inherited, sbatch
+from mesos_actor.protocol.errors import MesosActorError, NotFound
+from mesos_actor.protocol.ids import FrameworkId, id_number
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.task_state import CANCELLED
+from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.loop_signals import loop_signals
 
 OPTIONS = SALLOC
 SCRIPT = b"#!/bin/sh\nwhile :; do sleep 86400; done\n"

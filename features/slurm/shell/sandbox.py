@@ -15,7 +15,7 @@ import zlib
 from collections.abc import Iterable
 from typing import Any
 
-from ....protocol.environment import SANDBOX
+from mesos_actor.protocol.environment import SANDBOX
 
 FOLDER = ".slurm"
 SCRIPT = "slurm_script"

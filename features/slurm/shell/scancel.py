@@ -11,26 +11,26 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from ....protocol import instructions
-from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
-from ....protocol.messages.exec_sessions import ReadExec, StartExec
-from ....protocol.messages.scheduler import Teardown
-from ....protocol.messages.values import Command
-from ....protocol.task_state import CANCELLED
-from ....runtime.agent_client import agent_of, result_of
-from ....runtime.client import Client, new_id
-from ...jobs.summary import has_ended
-from ..hostlist import split_items
-from ..known_options.queries import SCANCEL
-from ..listing import LIVE, PENDING, RUNNING, JobId, ListingEntry, SlurmJobRow
-from ..options import Options
-from ..request import array_text, runs_of
-from . import cluster, formats
-from .sandbox import SHELL, STEPS, order_command
-from .steps.records import BATCH, JobStep, StepId, parse_step_ids, read_running_steps
+from mesos_actor.features.jobs.summary import has_ended
+from mesos_actor.features.slurm.hostlist import split_items
+from mesos_actor.features.slurm.known_options.queries import SCANCEL
+from mesos_actor.features.slurm.listing import LIVE, PENDING, RUNNING, JobId, ListingEntry, SlurmJobRow
+from mesos_actor.features.slurm.options import Options
+from mesos_actor.features.slurm.request import array_text, runs_of
+from mesos_actor.features.slurm.shell import cluster, formats
+from mesos_actor.features.slurm.shell.sandbox import SHELL, STEPS, order_command
+from mesos_actor.features.slurm.shell.steps.records import BATCH, JobStep, StepId, parse_step_ids, read_running_steps
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.messages.exec_sessions import ReadExec, StartExec
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.task_state import CANCELLED
+from mesos_actor.runtime.agent_client import agent_of, result_of
+from mesos_actor.runtime.client import Client, new_id
 
 if TYPE_CHECKING:
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 OPTIONS = SCANCEL
@@ -158,7 +158,7 @@ async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> in
 
 
 async def _signal_steps(client: Client, steps: Sequence[JobStep], number: int) -> None:
-    from .steps.orders import signal_step
+    from mesos_actor.features.slurm.shell.steps.orders import signal_step
 
     for step in steps:
         if step.step_id == BATCH:

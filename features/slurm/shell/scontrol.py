@@ -11,26 +11,26 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol import instructions
-from ....protocol.errors import InvalidInput, NotFound
-from ....protocol.ids import Address, host_of
-from ....protocol.messages.clients import Query, QueryResult
-from ....protocol.messages.health import HostMeasured
-from ....runtime.client import Client
-from ....runtime.connection import new_id
-from ...jobs.shell.orders import move_to_top
-from ...jobs.summary import RESTORE_ADVICE, task_id_of
-from .. import hostlist
-from ..allocation import CLUSTER_NAME
-from ..hosts import Host, natural, partitions_of
-from ..known_options.queries import SCONTROL, SCONTROL_COMMANDS, SCONTROL_SUBJECTS
-from ..known_options.rows import Table
-from ..listing import LIVE, RUNNING, ListingEntry, SlurmJobRow, parse_ids
-from ..options import Options, parse_time_limit, read_count, read_nice
-from ..request import MAX_ARRAY_TASKS
-from . import cluster, formats, sinfo
-from .commands import SLURM_VERSION, UnknownJob
-from .formats import NULL, date, duration
+from mesos_actor.features.jobs.shell.orders import move_to_top
+from mesos_actor.features.jobs.summary import RESTORE_ADVICE, task_id_of
+from mesos_actor.features.slurm import hostlist
+from mesos_actor.features.slurm.allocation import CLUSTER_NAME
+from mesos_actor.features.slurm.hosts import Host, natural, partitions_of
+from mesos_actor.features.slurm.known_options.queries import SCONTROL, SCONTROL_COMMANDS, SCONTROL_SUBJECTS
+from mesos_actor.features.slurm.known_options.rows import Table
+from mesos_actor.features.slurm.listing import LIVE, RUNNING, ListingEntry, SlurmJobRow, parse_ids
+from mesos_actor.features.slurm.options import Options, parse_time_limit, read_count, read_nice
+from mesos_actor.features.slurm.request import MAX_ARRAY_TASKS
+from mesos_actor.features.slurm.shell import cluster, formats, sinfo
+from mesos_actor.features.slurm.shell.commands import SLURM_VERSION, UnknownJob
+from mesos_actor.features.slurm.shell.formats import NULL, date, duration
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.ids import Address, host_of
+from mesos_actor.protocol.messages.clients import Query, QueryResult
+from mesos_actor.protocol.messages.health import HostMeasured
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import new_id
 
 T = TypeVar("T")
 
@@ -134,7 +134,7 @@ async def _read_load(client: Client, host: Host) -> HostMeasured | None:
 
 
 async def _read_nodes(client: Client, text: str) -> list[Record]:
-    from ....runtime.fan_out import fan_out
+    from mesos_actor.runtime.fan_out import fan_out
 
     hosts = _select_records({host.name: host for host in await cluster.read_hosts(client)}, text)
     loads = await fan_out(hosts[:MAX_ASKED_HOSTS], lambda host: _read_load(client, host))
@@ -242,7 +242,7 @@ def _show(subject: str, text: str, is_one_line: bool) -> None:
     elif subject == "job":
         _show_jobs(text, is_one_line)
     elif subject == "step":
-        from .steps.lines import describe_steps
+        from mesos_actor.features.slurm.shell.steps.lines import describe_steps
 
         _print_records(describe_steps(text), is_one_line)
     elif subject == "node":

@@ -6,15 +6,15 @@ import time
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from ....protocol.errors import InvalidInput
-from .. import hostlist
-from ..hosts import Host, partitions_of
-from ..known_options.fields import SINFO_CONSTANTS
-from ..known_options.queries import SINFO
-from ..options import Options
-from . import cluster
-from .commands import SLURM_VERSION
-from .formats import NULL, Field, Format, constant_field, date, duration
+from mesos_actor.features.slurm import hostlist
+from mesos_actor.features.slurm.hosts import Host, partitions_of
+from mesos_actor.features.slurm.known_options.fields import SINFO_CONSTANTS
+from mesos_actor.features.slurm.known_options.queries import SINFO
+from mesos_actor.features.slurm.options import Options
+from mesos_actor.features.slurm.shell import cluster
+from mesos_actor.features.slurm.shell.commands import SLURM_VERSION
+from mesos_actor.features.slurm.shell.formats import NULL, Field, Format, constant_field, date, duration
+from mesos_actor.protocol.errors import InvalidInput
 
 OPTIONS = SINFO
 NO_RESERVATIONS = "No reservations in the system"

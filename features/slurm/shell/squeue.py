@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import time
 
-from ..allocation import CLUSTER_NAME
-from ..known_options.fields import SQUEUE_CONSTANTS
-from ..known_options.queries import SQUEUE
-from ..listing import COMPLETED, COMPLETING, LIVE, RUNNING, STATES, ListingEntry, parse_ids
-from ..options import BadOption, Options
-from . import cluster, formats
-from .commands import UnknownJob
-from .formats import (
+from mesos_actor.features.slurm.allocation import CLUSTER_NAME
+from mesos_actor.features.slurm.known_options.fields import SQUEUE_CONSTANTS
+from mesos_actor.features.slurm.known_options.queries import SQUEUE
+from mesos_actor.features.slurm.listing import COMPLETED, COMPLETING, LIVE, RUNNING, STATES, ListingEntry, parse_ids
+from mesos_actor.features.slurm.options import BadOption, Options
+from mesos_actor.features.slurm.shell import cluster, formats
+from mesos_actor.features.slurm.shell.commands import UnknownJob
+from mesos_actor.features.slurm.shell.formats import (
     NULL,
     Field,
     Format,
@@ -170,7 +170,7 @@ def main(options: Options, words: list[str]) -> None:
     if options.keys() >= {"json", "steps"}:
         raise BadOption("--json lists only jobs; for steps, use --format")
     if "steps" in options:
-        from .steps.lines import print_queue
+        from mesos_actor.features.slurm.shell.steps.lines import print_queue
 
         print_queue(options, words)
         return
@@ -198,7 +198,7 @@ def main(options: Options, words: list[str]) -> None:
     default_order = "S,-Q" if "start" in options else "P,t,-Q"
     entries = table.sorted(entries, options.get("sort", default_order))
     if "json" in options:
-        from .reports.queue_json import print_jobs
+        from mesos_actor.features.slurm.shell.reports.queue_json import print_jobs
 
         print_jobs(entries)
         return

@@ -9,20 +9,20 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from ....protocol.errors import InvalidInput, MesosActorError
-from ....runtime.agent_client import agent_of, read_usage
-from ....runtime.client import Client
-from ....runtime.fan_out import fan_out
-from ..known_options.queries import SSTAT
-from ..options import Options
-from . import cluster, formats, sacct
-from .nodes.usage import STEP_NUMBER, TaskUsage
-from .steps.connections import node_command
-from .steps.orders import find_tasks, read_output
-from .steps.records import BATCH, JobStep, StepId, parse_step_ids, read_running_steps
+from mesos_actor.features.slurm.known_options.queries import SSTAT
+from mesos_actor.features.slurm.options import Options
+from mesos_actor.features.slurm.shell import cluster, formats, sacct
+from mesos_actor.features.slurm.shell.nodes.usage import STEP_NUMBER, TaskUsage
+from mesos_actor.features.slurm.shell.steps.connections import node_command
+from mesos_actor.features.slurm.shell.steps.orders import find_tasks, read_output
+from mesos_actor.features.slurm.shell.steps.records import BATCH, JobStep, StepId, parse_step_ids, read_running_steps
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError
+from mesos_actor.runtime.agent_client import agent_of, read_usage
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.fan_out import fan_out
 
 if TYPE_CHECKING:
-    from ....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 OPTIONS = SSTAT
 DEFAULT = """JobID MaxVMSize MaxVMSizeNode MaxVMSizeTask AveVMSize MaxRSS MaxRSSNode MaxRSSTask AveRSS MaxPages

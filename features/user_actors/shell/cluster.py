@@ -14,34 +14,34 @@ from pathlib import Path
 from typing import Any, Unpack
 from weakref import WeakValueDictionary
 
-from ....actors.callbacks import StopRequest
-from ....protocol import environment
-from ....protocol.errors import LocalError
-from ....runtime.config_values import name_of
-from ....runtime.connection import Connection
-from ....runtime.credentials import Masters, credentials
-from ....runtime.logs import Log
-from ....runtime.session import client_session
-from ....transport.routing.routes import Routes, relay_pass
-from ...calls.environment import Environment, surroundings_of
-from ...calls.lane import digest_of
-from ...calls.shell.environments import describe_environment, working_directory
-from ...calls.shell.handles import UNFINISHED, ClusterHandle
-from ...calls.shell.module_store import RENEW_S, store_modules
-from ...calls.shell.modules import OwnModules
-from ...calls.shell.output import ActorOutput
-from ...job_client.shell.programs import ProgramJob
-from ...jobs.shell.watchdog import Watchdog
-from ...jobs.specs.entrances import ACTORS
-from ...jobs.specs.jobs import TaskSpec
-from ...jobs.specs.options import JobOptions, as_parsed
-from ..api import Actor, Answer, Handler, Ref, checked_name
-from ..client import Client, ClientActor, ClientCallbacks
-from ..cluster import DEFAULTS, Packed
-from ..frames import Outcome, Stop
-from ..supervisor import NamespaceSpec
-from .links import WorkerLinks
-from .threaded import ThreadedCluster
+from mesos_actor.actors.callbacks import StopRequest
+from mesos_actor.features.calls.environment import Environment, surroundings_of
+from mesos_actor.features.calls.lane import digest_of
+from mesos_actor.features.calls.shell.environments import describe_environment, working_directory
+from mesos_actor.features.calls.shell.handles import UNFINISHED, ClusterHandle
+from mesos_actor.features.calls.shell.module_store import RENEW_S, store_modules
+from mesos_actor.features.calls.shell.modules import OwnModules
+from mesos_actor.features.calls.shell.output import ActorOutput
+from mesos_actor.features.job_client.shell.programs import ProgramJob
+from mesos_actor.features.jobs.shell.watchdog import Watchdog
+from mesos_actor.features.jobs.specs.entrances import ACTORS
+from mesos_actor.features.jobs.specs.jobs import TaskSpec
+from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed
+from mesos_actor.features.user_actors.api import Actor, Answer, Handler, Ref, checked_name
+from mesos_actor.features.user_actors.client import Client, ClientActor, ClientCallbacks
+from mesos_actor.features.user_actors.cluster import DEFAULTS, Packed
+from mesos_actor.features.user_actors.frames import Outcome, Stop
+from mesos_actor.features.user_actors.shell.links import WorkerLinks
+from mesos_actor.features.user_actors.shell.threaded import ThreadedCluster
+from mesos_actor.features.user_actors.supervisor import NamespaceSpec
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.errors import LocalError
+from mesos_actor.runtime.config_values import name_of
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.credentials import Masters, credentials
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.session import client_session
+from mesos_actor.transport.routing.routes import Routes, relay_pass
 
 
 class Cluster(ThreadedCluster):
@@ -157,7 +157,9 @@ class Cluster(ThreadedCluster):
         return task, describe_environment(packages, self._python, image, self._workdir)
 
     def _pack(self, kind: type[Actor], task: TaskSpec) -> Packed:
-        from .packing import pack  # a program that only calls actors needs no pickler
+        from mesos_actor.features.user_actors.shell.packing import (
+            pack,  # a program that only calls actors needs no pickler
+        )
 
         self._check_open()
         archive, name = self._modules.archive()

@@ -7,19 +7,19 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from ....protocol.errors import InvalidInput, LocalError, Unavailable
-from ....protocol.resources.bundle import Resources
-from ....protocol.task_state import TaskState
-from ....runtime.logs import Log
-from ...calls.shell.store import MemoryStore
-from ..api import Actor
-from ..client import Client, OnAnswer
-from ..cluster import ClassTable, Packed
-from ..directory import Directory
-from ..frames import Assignment, Delegate, FromWorker, LaneAddress, Order
-from ..worker import Worker
-from .threaded import ThreadedCluster
-from .threads import ThreadPlatform
+from mesos_actor.features.calls.shell.store import MemoryStore
+from mesos_actor.features.user_actors.api import Actor
+from mesos_actor.features.user_actors.client import Client, OnAnswer
+from mesos_actor.features.user_actors.cluster import ClassTable, Packed
+from mesos_actor.features.user_actors.directory import Directory
+from mesos_actor.features.user_actors.frames import Assignment, Delegate, FromWorker, LaneAddress, Order
+from mesos_actor.features.user_actors.shell.threaded import ThreadedCluster
+from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
+from mesos_actor.features.user_actors.worker import Worker
+from mesos_actor.protocol.errors import InvalidInput, LocalError, Unavailable
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.runtime.logs import Log
 
 HERE = "in-process"
 KILL_GRACE_S = 4.0

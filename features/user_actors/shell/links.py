@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from ....transport.lane import MAX_SHARED_FRAMES, LaneDialer
-from ....transport.routing.routes import Routes
-from ...calls.shell.outbox import OUTBOX
-from ..frames import MAX_FRAME_BYTES, LaneAddress
+from mesos_actor.features.calls.shell.outbox import OUTBOX
+from mesos_actor.features.user_actors.frames import MAX_FRAME_BYTES, LaneAddress
+from mesos_actor.transport.lane import MAX_SHARED_FRAMES, LaneDialer
+from mesos_actor.transport.routing.routes import Routes
 
 MAX_LINKS = 256
 """Limit on links, each of which takes two file descriptors. Above it, the link that was idle longest is closed."""

@@ -16,11 +16,11 @@ from typing import Any
 import cloudpickle
 import msgspec
 
-from ....protocol.errors import InvalidInput
-from ...calls.shell.modules import is_installed
-from ...calls.shell.pickling import CallPickler
-from ..api import Actor, Ref
-from ..frames import MAX_RECORD_BYTES, Code
+from mesos_actor.features.calls.shell.modules import is_installed
+from mesos_actor.features.calls.shell.pickling import CallPickler
+from mesos_actor.features.user_actors.api import Actor, Ref
+from mesos_actor.features.user_actors.frames import MAX_RECORD_BYTES, Code
+from mesos_actor.protocol.errors import InvalidInput
 
 _NAMES = re.compile(r"[^\W\d]\w*").findall
 _REGISTRY_LOCK = threading.Lock()

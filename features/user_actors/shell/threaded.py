@@ -13,18 +13,18 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
-from ....protocol.errors import LocalError, MesosActorError
-from ....runtime.client_thread import ClientThread
-from ....runtime.logs import Log, ProgramLog
-from ....runtime.loop_signals import ends_by_interrupt
-from ...calls.shell.outbox import OUTBOX
-from ...calls.values import Handle
-from ..api import Handler
-from ..caller import Call
-from ..client import Client, OnAnswer
-from ..cluster import BaseCluster
-from ..frames import Location, Outcome
-from .threads import make_array
+from mesos_actor.features.calls.shell.outbox import OUTBOX
+from mesos_actor.features.calls.values import Handle
+from mesos_actor.features.user_actors.api import Handler
+from mesos_actor.features.user_actors.caller import Call
+from mesos_actor.features.user_actors.client import Client, OnAnswer
+from mesos_actor.features.user_actors.cluster import BaseCluster
+from mesos_actor.features.user_actors.frames import Location, Outcome
+from mesos_actor.features.user_actors.shell.threads import make_array
+from mesos_actor.protocol.errors import LocalError, MesosActorError
+from mesos_actor.runtime.client_thread import ClientThread
+from mesos_actor.runtime.logs import Log, ProgramLog
+from mesos_actor.runtime.loop_signals import ends_by_interrupt
 
 MAX_PENDING = 20_000
 """Limit on a program's unfinished calls, at which `ask` and `tell` block."""
@@ -166,7 +166,7 @@ class ThreadedCluster(BaseCluster):
             self._warn(f"on_dead_letter has raised {error!r}")
 
     def _put(self, value: Any) -> Handle:
-        from ...calls.shell.pickling import put  # a program that only calls actors needs no pickler
+        from mesos_actor.features.calls.shell.pickling import put  # a program that only calls actors needs no pickler
 
         return put(value)
 

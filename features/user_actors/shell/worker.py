@@ -17,21 +17,21 @@ from types import FunctionType, ModuleType
 import msgspec
 import zmq
 
-from ....protocol import environment
-from ....protocol.errors import ConfigError, LocalError
-from ....protocol.ids import Address
-from ....runtime.session import run_executor
-from ....transport.lane import SharedLaneListener
-from ....transport.routing.routes import Routes
-from ...calls.shell.bootstrap import add_user_folders, missing_module_hint, problems
-from ...calls.shell.output import NO_CWD, OutputTail, print_by_line
-from ...calls.shell.store import HostStore
-from ...calls.shell.unpacking import unpack_modules
-from ..api import Actor
-from ..frames import MAX_FRAME_BYTES, Assignment, Code, LaneAddress
-from ..worker import ActorExecutor, Worker
-from .links import WorkerLinks
-from .threads import ThreadPlatform
+from mesos_actor.features.calls.shell.bootstrap import add_user_folders, missing_module_hint, problems
+from mesos_actor.features.calls.shell.output import NO_CWD, OutputTail, print_by_line
+from mesos_actor.features.calls.shell.store import HostStore
+from mesos_actor.features.calls.shell.unpacking import unpack_modules
+from mesos_actor.features.user_actors.api import Actor
+from mesos_actor.features.user_actors.frames import MAX_FRAME_BYTES, Assignment, Code, LaneAddress
+from mesos_actor.features.user_actors.shell.links import WorkerLinks
+from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
+from mesos_actor.features.user_actors.worker import ActorExecutor, Worker
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.errors import ConfigError, LocalError
+from mesos_actor.protocol.ids import Address
+from mesos_actor.runtime.session import run_executor
+from mesos_actor.transport.lane import SharedLaneListener
+from mesos_actor.transport.routing.routes import Routes
 
 
 def load(data: bytes, sandbox: Path) -> type[Actor]:
@@ -124,7 +124,7 @@ class WorkerPlatform(ThreadPlatform):
         return self._output.read()
 
     def pack(self, kind: type[Actor]) -> bytes:
-        from .packing import pack_child  # only a parent needs a pickler
+        from mesos_actor.features.user_actors.shell.packing import pack_child  # only a parent needs a pickler
 
         return pack_child(kind, self._code, unpack_modules(self._sandbox))
 

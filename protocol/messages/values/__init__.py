@@ -3,8 +3,8 @@
 Names and meanings follow Mesos' include/mesos/v1/mesos.proto unless noted. A name ends with its unit.
 """
 
-from .commands import Command, DirectOutput, OutputFile, SecretUse, Template, Uri
-from .containers import (
+from mesos_actor.protocol.messages.values.commands import Command, DirectOutput, OutputFile, SecretUse, Template, Uri
+from mesos_actor.protocol.messages.values.containers import (
     NO_LIMITS,
     UNLIMITED,
     ContainerSpec,
@@ -20,7 +20,7 @@ from .containers import (
     Volume,
     VolumeMount,
 )
-from .offers import (
+from mesos_actor.protocol.messages.values.offers import (
     DEFAULT_REFUSE_MS,
     MAX_REFUSE_MS,
     AgentInfo,
@@ -33,8 +33,8 @@ from .offers import (
     Offer,
     Unavailability,
 )
-from .statuses import EndCause, InstanceEnd, Statistics, Status, TaskReport
-from .tasks import (
+from mesos_actor.protocol.messages.values.statuses import EndCause, InstanceEnd, Statistics, Status, TaskReport
+from mesos_actor.protocol.messages.values.tasks import (
     COMMAND,
     DEFAULT_KILL_GRACE_MS,
     GENERAL,

@@ -4,10 +4,10 @@ from typing import Literal
 
 import msgspec
 
-from ...ids import AgentId
-from ..base import Value
-from ..bounds import Few, Id, Many, Strings, Text, Variables
-from .containers import ContainerSpec, GroupVolume, OutputLimit, RLimit, VolumeMount
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.messages.base import Value
+from mesos_actor.protocol.messages.bounds import Few, Id, Many, Strings, Text, Variables
+from mesos_actor.protocol.messages.values.containers import ContainerSpec, GroupVolume, OutputLimit, RLimit, VolumeMount
 
 WORKDIR_SCHEME = "workdir:"
 """Begins the path of a `Uri` that names an archive on the masters."""

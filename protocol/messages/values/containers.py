@@ -1,8 +1,8 @@
 """A command's container and its limits: image, volumes, network, and how much the command may use."""
 
-from ...ids import ContainerId, FrameworkId
-from ..base import Value
-from ..bounds import Few, Id, Many, Text
+from mesos_actor.protocol.ids import ContainerId, FrameworkId
+from mesos_actor.protocol.messages.base import Value
+from mesos_actor.protocol.messages.bounds import Few, Id, Many, Text
 
 
 class Volume(Value, frozen=True):

@@ -1,12 +1,22 @@
 """Resource offers, the agents and frameworks between which they are made, and how a framework asks and answers."""
 
-from ... import releases
-from ...ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Principal, Role, TaskId
-from ...resources.bundle import Attributes, Resources
-from ...resources.operations import ResourceOperation
-from ..base import Value
-from ..bounds import Few, Id, Indexes, Many, Tasks, Text, Variables
-from .tasks import Task
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.ids import (
+    Address,
+    AgentId,
+    ExecutorId,
+    FrameworkId,
+    OfferId,
+    OperationId,
+    Principal,
+    Role,
+    TaskId,
+)
+from mesos_actor.protocol.messages.base import Value
+from mesos_actor.protocol.messages.bounds import Few, Id, Indexes, Many, Tasks, Text, Variables
+from mesos_actor.protocol.messages.values.tasks import Task
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from mesos_actor.protocol.resources.operations import ResourceOperation
 
 
 class FrameworkInfo(Value, frozen=True):

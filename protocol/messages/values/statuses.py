@@ -1,13 +1,13 @@
 """What is reported about a task: its status, its use of resources, and the cause of its end."""
 
-from ...ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
-from ...ownership import PREEMPTION, SHUTDOWN
-from ...resources.bundle import Resources
-from ...task_state import TERMINAL, Notice, Reason, Source, TaskState
-from ..base import Value
-from ..bounds import Few, Id, Many, Variables
-from .containers import VolumeMount
-from .tasks import CheckStatus, Discovery
+from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
+from mesos_actor.protocol.messages.base import Value
+from mesos_actor.protocol.messages.bounds import Few, Id, Many, Variables
+from mesos_actor.protocol.messages.values.containers import VolumeMount
+from mesos_actor.protocol.messages.values.tasks import CheckStatus, Discovery
+from mesos_actor.protocol.ownership import PREEMPTION, SHUTDOWN
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TERMINAL, Notice, Reason, Source, TaskState
 
 
 class Statistics(Value, frozen=True):

@@ -1,12 +1,12 @@
 """A task as its framework describes it for a launch, with its checks and the name under which others find it."""
 
-from ...ids import ExecutorId, TaskId
-from ...resources.bundle import Resources
-from ...resources.ranges import contains
-from ..base import Value
-from ..bounds import Few, Id, Text, Variables
-from .commands import Command
-from .containers import NO_LIMITS, TaskLimits, VolumeMount
+from mesos_actor.protocol.ids import ExecutorId, TaskId
+from mesos_actor.protocol.messages.base import Value
+from mesos_actor.protocol.messages.bounds import Few, Id, Text, Variables
+from mesos_actor.protocol.messages.values.commands import Command
+from mesos_actor.protocol.messages.values.containers import NO_LIMITS, TaskLimits, VolumeMount
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.ranges import contains
 
 VISIBILITIES = ("FRAMEWORK", "CLUSTER", "EXTERNAL")
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator
 
-from ....actors.actor import SECOND_US
-from ....features.calls.shell.framework import Closing
-from ..stage import Stage
-from ..workload import MakeCalls
-from .call_workers import LARGE_RESULT_BYTES, RANDOM, SimSubmitter
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.features.calls.shell.framework import Closing
+from mesos_actor.simulation.cluster.interfaces.call_workers import LARGE_RESULT_BYTES, RANDOM, SimSubmitter
+from mesos_actor.simulation.cluster.stage import Stage
+from mesos_actor.simulation.cluster.workload import MakeCalls
 
 GAPS_US = (20_000, 300_000, 300_000, SECOND_US, 3 * SECOND_US, 8 * SECOND_US)
 CRASH_DELAYS_US = (500, 5_000, 100_000)

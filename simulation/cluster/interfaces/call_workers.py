@@ -17,9 +17,9 @@ from typing import Any
 
 from msgspec.msgpack import decode, encode
 
-from ....actors.executor import Executor, ExecutorActor
-from ....features.calls.inbox import Inbox, Source
-from ....features.calls.lane import (
+from mesos_actor.actors.executor import Executor, ExecutorActor
+from mesos_actor.features.calls.inbox import Inbox, Source
+from mesos_actor.features.calls.lane import (
     MAX_FRAME_BYTES,
     OVERDUE_S,
     STARTED,
@@ -29,22 +29,22 @@ from ....features.calls.lane import (
     Request,
     entry_end,
 )
-from ....features.calls.peers import PeerFrame, Peers, Unfetched
-from ....features.calls.shell import wire
-from ....features.calls.shell.content import CallContent
-from ....features.calls.shell.framework import CallableFramework, Cancelled, Closing, Submitted, Terminate
-from ....features.calls.shell.state import UNREAD, Call, Returned
-from ....features.calls.shell.store import MemoryStore
-from ....features.calls.values import SEED_BYTES, Answer, Handle, Keeping, Manifest, Parcel, Part, Read
-from ....protocol.ids import ExecutorId, TaskId
-from ....protocol.messages.base import Message
-from ....protocol.messages.scheduler import Update
-from ....protocol.messages.values import Command, ExecutorInfo, Task
-from ....protocol.ownership import EVICTORS
-from ....protocol.resources.bundle import Resources
-from ....protocol.task_state import TaskState
-from ..stage import Stage
-from .user import fail_later
+from mesos_actor.features.calls.peers import PeerFrame, Peers, Unfetched
+from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.shell.framework import CallableFramework, Cancelled, Closing, Submitted, Terminate
+from mesos_actor.features.calls.shell.state import UNREAD, Call, Returned
+from mesos_actor.features.calls.shell.store import MemoryStore
+from mesos_actor.features.calls.values import SEED_BYTES, Answer, Handle, Keeping, Manifest, Parcel, Part, Read
+from mesos_actor.protocol.ids import ExecutorId, TaskId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.scheduler import Update
+from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Task
+from mesos_actor.protocol.ownership import EVICTORS
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.cluster.interfaces.user import fail_later
+from mesos_actor.simulation.cluster.stage import Stage
 
 CANCELLED = "cancelled"
 LARGE_RESULT_BYTES = 600_000

@@ -6,21 +6,21 @@ from collections.abc import Iterator
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
-from ....actors.actor import SECOND_US
-from ....features.jobs.cron import SCHEDULED_TIME
-from ....features.jobs.hosting.runner import make_scheduler
-from ....features.jobs.hosting.submission import Submission
-from ....features.jobs.shell.cron_schedule import CronSchedule
-from ....features.jobs.summary import AGAIN_LABEL, CRON_LABEL
-from ....protocol import instructions
-from ....protocol.ids import FrameworkId, OperationId
-from ....protocol.messages.base import Message
-from ....protocol.messages.clients import Instruct
-from ....protocol.messages.scheduler import Teardown
-from ...judge.record import NEVER, JobTrace, Record
-from ...world.world import InvariantViolation
-from ..stage import Stage
-from ..workload import KeepSchedule
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.features.jobs.cron import SCHEDULED_TIME
+from mesos_actor.features.jobs.hosting.runner import make_scheduler
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.ids import FrameworkId, OperationId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Instruct
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.simulation.cluster.stage import Stage
+from mesos_actor.simulation.cluster.workload import KeepSchedule
+from mesos_actor.simulation.judge.record import NEVER, JobTrace, Record
+from mesos_actor.simulation.world.world import InvariantViolation
 
 USER = "cora"
 PROMPT_S = 10

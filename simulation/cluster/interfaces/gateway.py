@@ -6,15 +6,15 @@ import itertools
 import json
 from collections.abc import Callable, Mapping, Sequence
 
-from ....actors.actor import Actor
-from ....features.mesos_api.conversion.translation import Json
-from ....features.mesos_api.gateway import GatewaySettings, MasterGateway
-from ....protocol.ids import Address, Principal
-from ....protocol.messages.base import Message
-from ....protocol.messages.http import HostLoad, HttpChunks, HttpGone, HttpRequest, HttpResponse, MeasureHost
-from ....protocol.ports import BasePort
-from ...world.http import Exchange
-from ...world.world import World
+from mesos_actor.actors.actor import Actor
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.gateway import GatewaySettings, MasterGateway
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import HostLoad, HttpChunks, HttpGone, HttpRequest, HttpResponse, MeasureHost
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.simulation.world.http import Exchange
+from mesos_actor.simulation.world.world import World
 
 HERE = "10.0.0.1:5050"
 CLIENT_IP = "10.0.3.1"

@@ -5,18 +5,18 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator, Sequence
 
-from ....actors.executor import Executor
-from ....actors.framework import Framework, command_task, executor_task
-from ....features.mesos_api.conversion.translation import Json, resources_of
-from ....protocol.ids import ExecutorId, TaskId
-from ....protocol.messages.values import Command, ExecutorInfo, Offer, Task
-from ....protocol.resources.bundle import Resources
-from ....protocol.task_state import TaskState
-from ...judge.record import Guest, Process
-from ..stage import Stage
-from ..workload import RunGuest
-from .gateway import SimGateway
-from .mesos_user import HttpScheduler, task_info
+from mesos_actor.actors.executor import Executor
+from mesos_actor.actors.framework import Framework, command_task, executor_task
+from mesos_actor.features.mesos_api.conversion.translation import Json, resources_of
+from mesos_actor.protocol.ids import ExecutorId, TaskId
+from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Offer, Task
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.simulation.cluster.interfaces.gateway import SimGateway
+from mesos_actor.simulation.cluster.interfaces.mesos_user import HttpScheduler, task_info
+from mesos_actor.simulation.cluster.stage import Stage
+from mesos_actor.simulation.cluster.workload import RunGuest
+from mesos_actor.simulation.judge.record import Guest, Process
 
 EXECUTOR_RESOURCES = Resources.of(cpus=0.1, mem=32)
 TICK_S = 5

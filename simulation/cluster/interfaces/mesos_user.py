@@ -9,14 +9,14 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator, Sequence
 
-from ....features.mesos_api.conversion.translation import Json
-from ...judge.record import Process
-from ...world.http import Exchange
-from ...world.world import InvariantViolation, World
-from ..stage import Stage
-from ..workload import UseMesosApi
-from .gateway import SimGateway
-from .user import fail_later
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.simulation.cluster.interfaces.gateway import SimGateway
+from mesos_actor.simulation.cluster.interfaces.user import fail_later
+from mesos_actor.simulation.cluster.stage import Stage
+from mesos_actor.simulation.cluster.workload import UseMesosApi
+from mesos_actor.simulation.judge.record import Process
+from mesos_actor.simulation.world.http import Exchange
+from mesos_actor.simulation.world.world import InvariantViolation, World
 
 POLL_US = 250_000
 RETRY_US = 5_000_000

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...judge.record import NEVER, EndedBy, Process, Record
-from ..workload import Sbatch
+from mesos_actor.simulation.cluster.workload import Sbatch
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process, Record
 
 FAILURE_STATUS = 3
 """The exit status of a script that fails."""

@@ -10,34 +10,41 @@ import json
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from ....actors.actor import SECOND_US
-from ....features.jobs.hosting.submission import Submission
-from ....features.jobs.summary import instance_of, task_id_of
-from ....features.slurm import listing
-from ....features.slurm.allocation import REQUEST, Allocation
-from ....features.slurm.dependencies import ON_ENDS, parse_dependencies
-from ....features.slurm.hosts import Host
-from ....features.slurm.known_options.jobs import SBATCH
-from ....features.slurm.options import parse
-from ....features.slurm.planning import Origin, batch_of, plan
-from ....features.slurm.request import LABEL, NEVER, NO_INDEX, Request, TaskDependency
-from ....features.slurm.scheduler import SlurmJob
-from ....protocol import instructions
-from ....protocol.environment import TASK_ID
-from ....protocol.ids import FrameworkId, OperationId, id_number
-from ....protocol.messages.base import Message
-from ....protocol.messages.clients import Instruct, Query, QueryResult
-from ....protocol.messages.containers import LaunchContainer
-from ....protocol.messages.scheduler import Teardown
-from ....protocol.task_state import CANCELLED
-from ...judge.record import Process
-from ...world.commands import Run
-from ...world.world import InvariantViolation
-from ..agents import Runs, SimAgent
-from ..stage import Stage
-from ..workload import OrderSlurmJob, Sbatch
-from .slurm_promises import FAILURE_STATUS, Attempt, Dependency, SlurmTask, SubmittedJob, breaches_of
-from .user import fail_later
+from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.summary import instance_of, task_id_of
+from mesos_actor.features.slurm import listing
+from mesos_actor.features.slurm.allocation import REQUEST, Allocation
+from mesos_actor.features.slurm.dependencies import ON_ENDS, parse_dependencies
+from mesos_actor.features.slurm.hosts import Host
+from mesos_actor.features.slurm.known_options.jobs import SBATCH
+from mesos_actor.features.slurm.options import parse
+from mesos_actor.features.slurm.planning import Origin, batch_of, plan
+from mesos_actor.features.slurm.request import LABEL, NEVER, NO_INDEX, Request, TaskDependency
+from mesos_actor.features.slurm.scheduler import SlurmJob
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.environment import TASK_ID
+from mesos_actor.protocol.ids import FrameworkId, OperationId, id_number
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Instruct, Query, QueryResult
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.task_state import CANCELLED
+from mesos_actor.simulation.cluster.agents import Runs, SimAgent
+from mesos_actor.simulation.cluster.interfaces.slurm_promises import (
+    FAILURE_STATUS,
+    Attempt,
+    Dependency,
+    SlurmTask,
+    SubmittedJob,
+    breaches_of,
+)
+from mesos_actor.simulation.cluster.interfaces.user import fail_later
+from mesos_actor.simulation.cluster.stage import Stage
+from mesos_actor.simulation.cluster.workload import OrderSlurmJob, Sbatch
+from mesos_actor.simulation.judge.record import Process
+from mesos_actor.simulation.world.commands import Run
+from mesos_actor.simulation.world.world import InvariantViolation
 
 USER = "sam"
 LOOK_US = 4 * SECOND_US

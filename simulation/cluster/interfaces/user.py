@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Protocol
 
-from ...world.world import InvariantViolation, World
+from mesos_actor.simulation.world.world import InvariantViolation, World
 
 
 class InterfaceUser(Protocol):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import hashlib
 
-from ....protocol.ids import Address, ContainerId, FrameworkId, Principal, Role
-from ....protocol.keys import key_id
-from ....protocol.messages.access import (
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, Role
+from mesos_actor.protocol.keys import key_id
+from mesos_actor.protocol.messages.access import (
     Invite,
     Join,
     PutSecret,
@@ -16,8 +16,8 @@ from ....protocol.messages.access import (
     SetHttpSecret,
     SignIn,
 )
-from ....protocol.messages.base import Message
-from ....protocol.messages.exec_sessions import (
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.exec_sessions import (
     AttachContainer,
     ControlExec,
     ExecResult,
@@ -26,10 +26,10 @@ from ....protocol.messages.exec_sessions import (
     StartForward,
     WriteExec,
 )
-from ....protocol.messages.values import Command
-from ....protocol.ownership import INVITED_PRINCIPAL
-from .. import workload
-from .terminal import GaveUp, Terminal, expect, is_done
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.ownership import INVITED_PRINCIPAL
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.visits.terminal import GaveUp, Terminal, expect, is_done
 
 STRANGER = "stranger"
 """A user with a valid key, who owns no job and is in no team."""

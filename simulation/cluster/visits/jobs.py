@@ -8,32 +8,32 @@ from typing import Any
 
 import msgspec
 
-from ....features.jobs.default_memory import MEMORY_SHARE, questions_of, with_memory
-from ....features.jobs.hosting.log import JobLog
-from ....features.jobs.hosting.submission import SUBMISSION, Submission, read_state
-from ....features.jobs.report.builder import ReportBuilder, Sources
-from ....features.jobs.report.failures import TAIL_BYTES, Sample, TaskKey, last_line
-from ....features.jobs.report.instances import BatchLog
-from ....features.jobs.report.origin import Origin
-from ....features.jobs.report.sums import TaskSums
-from ....features.jobs.specs.cron import cron_spec
-from ....features.jobs.specs.definition import definition_text
-from ....features.jobs.specs.jobs import batch_spec
-from ....features.jobs.specs.services import service_spec
-from ....features.jobs.specs.workers import worker_specs
-from ....features.jobs.summary import has_ended
-from ....protocol import instructions
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import FrameworkId
-from ....protocol.messages.clients import Instruct, ResolveImage, TimeRequest
-from ....protocol.messages.containers import FileData, ReadFile
-from ....protocol.messages.history import QueryHistory
-from ....protocol.messages.jobs import JobPage, ReadJob
-from ....protocol.messages.questions import OperationResult, Query, QueryResult
-from ....protocol.rows.jobs import JobRow
-from ....protocol.rows.tasks import TaskRow
-from .listings import succeeded_tasks
-from .terminal import GaveUp, Terminal, expect
+from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, questions_of, with_memory
+from mesos_actor.features.jobs.hosting.log import JobLog
+from mesos_actor.features.jobs.hosting.submission import SUBMISSION, Submission, read_state
+from mesos_actor.features.jobs.report.builder import ReportBuilder, Sources
+from mesos_actor.features.jobs.report.failures import TAIL_BYTES, Sample, TaskKey, last_line
+from mesos_actor.features.jobs.report.instances import BatchLog
+from mesos_actor.features.jobs.report.origin import Origin
+from mesos_actor.features.jobs.report.sums import TaskSums
+from mesos_actor.features.jobs.specs.cron import cron_spec
+from mesos_actor.features.jobs.specs.definition import definition_text
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
+from mesos_actor.features.jobs.specs.workers import worker_specs
+from mesos_actor.features.jobs.summary import has_ended
+from mesos_actor.protocol import instructions
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.clients import Instruct, ResolveImage, TimeRequest
+from mesos_actor.protocol.messages.containers import FileData, ReadFile
+from mesos_actor.protocol.messages.history import QueryHistory
+from mesos_actor.protocol.messages.jobs import JobPage, ReadJob
+from mesos_actor.protocol.messages.questions import OperationResult, Query, QueryResult
+from mesos_actor.protocol.rows.jobs import JobRow
+from mesos_actor.protocol.rows.tasks import TaskRow
+from mesos_actor.simulation.cluster.visits.listings import succeeded_tasks
+from mesos_actor.simulation.cluster.visits.terminal import GaveUp, Terminal, expect
 
 MAX_EXPLAINED_TASKS = 3
 HOLD_MS = 2_000

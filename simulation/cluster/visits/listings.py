@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from ....protocol.environment import TASK_ID
-from ....protocol.messages.watching import Changes, MeasureTerm, TermMeasured, Watch
-from ..stage import Stage
-from .terminal import OPERATOR, Terminal, expect
+from mesos_actor.protocol.environment import TASK_ID
+from mesos_actor.protocol.messages.watching import Changes, MeasureTerm, TermMeasured, Watch
+from mesos_actor.simulation.cluster.stage import Stage
+from mesos_actor.simulation.cluster.visits.terminal import OPERATOR, Terminal, expect
 
 OF_THE_LEADER = (
     *("status", "problems", "queue", "timeline", "shares", "demand", "offers", "roles", "quotas", "time-limits"),

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from ....protocol.ids import Role
-from .. import workload
-from ..play_jobs import Jobs
-from ..stage import Stage
-from .access import enter_task, invite_guest, use_secret
-from .jobs import show_job, try_file
-from .listings import look_around
-from .terminal import OPERATOR, Terminal, resume
+from mesos_actor.protocol.ids import Role
+from mesos_actor.simulation.cluster import workload
+from mesos_actor.simulation.cluster.play_jobs import Jobs
+from mesos_actor.simulation.cluster.stage import Stage
+from mesos_actor.simulation.cluster.visits.access import enter_task, invite_guest, use_secret
+from mesos_actor.simulation.cluster.visits.jobs import show_job, try_file
+from mesos_actor.simulation.cluster.visits.listings import look_around
+from mesos_actor.simulation.cluster.visits.terminal import OPERATOR, Terminal, resume
 
 
 def start_visit(sim: Stage, jobs: Jobs, step: workload.OfVisitors) -> None:

@@ -7,16 +7,16 @@ from collections.abc import Coroutine, Generator, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
-from ....protocol.ids import Address, OperationId, Principal
-from ....protocol.messages.base import Message
-from ....protocol.messages.questions import OperationResult, Query, QueryResult, Refused
-from ....protocol.ports import BasePort
-from ....protocol.senders import Sender
-from ...judge.calm import Calm
-from ...world.kernel import ActorFailed
-from ...world.world import InvariantViolation
-from ..clients import FINAL_REFUSALS
-from ..stage import Stage
+from mesos_actor.protocol.ids import Address, OperationId, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.questions import OperationResult, Query, QueryResult, Refused
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender
+from mesos_actor.simulation.cluster.clients import FINAL_REFUSALS
+from mesos_actor.simulation.cluster.stage import Stage
+from mesos_actor.simulation.judge.calm import Calm
+from mesos_actor.simulation.world.kernel import ActorFailed
+from mesos_actor.simulation.world.world import InvariantViolation
 
 M = TypeVar("M", bound=Message)
 Visit = Coroutine[Any, Any, None]

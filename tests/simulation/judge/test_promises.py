@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import re
 from collections.abc import Callable
 from functools import cache
@@ -407,13 +406,11 @@ def test_the_ledger_says_who_ended_each_process() -> None:
 @pytest.mark.slow
 def test_the_judge_imports_nothing_of_the_scheduler_or_the_simulator() -> None:
     paths = sorted((ROOT / "simulation/judge").glob("*.py"))
-    imports = [node for path in paths for node in ast.walk(ast.parse(path.read_text()))]
-    relative = {
-        (node.level, (node.module or "").partition(".")[0]) for node in imports if isinstance(node, ast.ImportFrom)
-    }
+    named = {name for path in paths for name in re.findall(r"mesos_actor[\w.]*", path.read_text())}
+    outside = [name for name in named if not name.startswith("mesos_actor.simulation.judge")]
 
-    assert {package for level, package in relative if level > 1} == {"protocol"}
-    assert not any("mesos_actor" in path.read_text() for path in paths)
+    assert outside
+    assert [name for name in outside if not name.startswith("mesos_actor.protocol.")] == []
 
 
 def words(text: str) -> str:

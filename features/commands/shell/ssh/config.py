@@ -6,7 +6,7 @@ import shlex
 import sys
 from pathlib import Path
 
-from .....runtime.connection import Connection
+from mesos_actor.runtime.connection import Connection
 
 SUFFIX = ".mesos"
 # OpenSSH writes %h in lower case. %n would keep the case, but paramiko does not know %n.

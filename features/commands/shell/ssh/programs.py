@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from .....protocol.environment import PYTHON
-from .....protocol.messages.values import Command
+from mesos_actor.protocol.environment import PYTHON
+from mesos_actor.protocol.messages.values import Command
 
 # A team's system user may have nologin for a shell. This is no login shell: /etc/profile would replace the task's PATH.
 _SHELL = """

@@ -15,20 +15,20 @@ from typing import TYPE_CHECKING, Any
 
 import asyncssh
 
-from .....protocol.errors import MesosActorError, Unavailable
-from .....protocol.messages.exec_sessions import BATCH_BYTES, Window
-from .....protocol.messages.values import Command
-from .....protocol.task_state import TERMINAL
-from .....runtime.agent_client import read_task
-from .....runtime.client import Client
-from .....runtime.loop_signals import loop_signals
-from ..exec_session import REPEAT_S, Notices, run_beside, write_output
-from ..forwarding import CLOSE_S, Tunnel
-from .programs import connector_command, sftp_command, shell_command
-from .sessions import ChannelSession
+from mesos_actor.features.commands.shell.exec_session import REPEAT_S, Notices, run_beside, write_output
+from mesos_actor.features.commands.shell.forwarding import CLOSE_S, Tunnel
+from mesos_actor.features.commands.shell.ssh.programs import connector_command, sftp_command, shell_command
+from mesos_actor.features.commands.shell.ssh.sessions import ChannelSession
+from mesos_actor.protocol.errors import MesosActorError, Unavailable
+from mesos_actor.protocol.messages.exec_sessions import BATCH_BYTES, Window
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.runtime.agent_client import read_task
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.loop_signals import loop_signals
 
 if TYPE_CHECKING:
-    from .....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 Reader = asyncssh.SSHReader[bytes]
 Writer = asyncssh.SSHWriter[bytes]

@@ -11,16 +11,7 @@ from typing import TYPE_CHECKING
 
 import asyncssh
 
-from .....protocol.messages.exec_sessions import (
-    ControlExec,
-    ExecResult,
-    StartExec,
-    Window,
-)
-from .....protocol.messages.values import Command
-from .....runtime.agent_client import agent_of
-from .....runtime.client import Client, new_id
-from ..exec_session import (
+from mesos_actor.features.commands.shell.exec_session import (
     REPEAT_S,
     SILENCE_S,
     Notices,
@@ -30,10 +21,19 @@ from ..exec_session import (
     run_beside,
     shell_status,
 )
-from ..forwarding import CLOSE_S
+from mesos_actor.features.commands.shell.forwarding import CLOSE_S
+from mesos_actor.protocol.messages.exec_sessions import (
+    ControlExec,
+    ExecResult,
+    StartExec,
+    Window,
+)
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.runtime.agent_client import agent_of
+from mesos_actor.runtime.client import Client, new_id
 
 if TYPE_CHECKING:
-    from .....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 class ChannelSession:

@@ -16,10 +16,10 @@ import sys
 import time
 from collections import Counter
 
-from .....transport.handshakes import Handshakes
-from .....transport.routing import socks
-from .relay import Relay, shared_counters
-from .relay_requests import WAIT_S, RelayRequests, read_request
+from mesos_actor.features.gateway.shell.port_sharing.relay import Relay, shared_counters
+from mesos_actor.features.gateway.shell.port_sharing.relay_requests import WAIT_S, RelayRequests, read_request
+from mesos_actor.transport.handshakes import Handshakes
+from mesos_actor.transport.routing import socks
 
 ZMTP = b"\xff"
 """The first byte of every ZeroMQ connection since ZMTP 2.0. Neither HTTP nor TLS starts with it."""

@@ -12,7 +12,7 @@ import os
 import select
 import socket
 
-from .....transport.descriptors import MOST
+from mesos_actor.transport.descriptors import MOST
 
 CHUNK_BYTES = 1 << 16
 """Size of one read, and therefore the limit on bytes buffered for one connection."""

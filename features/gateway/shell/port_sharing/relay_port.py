@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from .....protocol.ids import Address, Node, Principal, address, node_of
-from .....protocol.messages.agents import OpenTunnel
-from .....protocol.messages.base import Message
-from .....protocol.ports import BasePort
-from .....transport.routing import socks
-from .....transport.routing.routes import split
-from .....transport.routing.tunnels import MAILBOX
-from .....transport.zmq import ZmqTransport
+from mesos_actor.protocol.ids import Address, Node, Principal, address, node_of
+from mesos_actor.protocol.messages.agents import OpenTunnel
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.transport.routing import socks
+from mesos_actor.transport.routing.routes import split
+from mesos_actor.transport.routing.tunnels import MAILBOX
+from mesos_actor.transport.zmq import ZmqTransport
 
 
 class RelayPort(BasePort):

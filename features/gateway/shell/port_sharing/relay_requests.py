@@ -18,8 +18,8 @@ import time
 from collections import Counter
 from collections.abc import Callable
 
-from .....transport.routing import socks
-from .relay import Relay
+from mesos_actor.features.gateway.shell.port_sharing.relay import Relay
+from mesos_actor.transport.routing import socks
 
 MAX_RELAYED = 4_096
 """Connections that are relayed or wait for that, and at most an eighth of the descriptors. One address gets half of

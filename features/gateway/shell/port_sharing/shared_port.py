@@ -16,14 +16,14 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from .....isolation.portable_calls import memfd_create
-from .....runtime.logs import Log
-from .....runtime.own_python import own_python, with_packages
-from .....transport.settings import TransportSettings
-from .....transport.zmq_sockets import cannot_listen, limit_unsent
-from ..driver_marks import save_first_packets
-from .accepted import GATEWAY_SOCKET, opened_directory
-from .relay import shared_counters
+from mesos_actor.features.gateway.shell.driver_marks import save_first_packets
+from mesos_actor.features.gateway.shell.port_sharing.accepted import GATEWAY_SOCKET, opened_directory
+from mesos_actor.features.gateway.shell.port_sharing.relay import shared_counters
+from mesos_actor.isolation.portable_calls import memfd_create
+from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.own_python import own_python, with_packages
+from mesos_actor.transport.settings import TransportSettings
+from mesos_actor.transport.zmq_sockets import cannot_listen, limit_unsent
 
 TAKEN_S = 1.0
 """How long to retry a port that is in use: a killed master's sharing process needs a moment to release it."""

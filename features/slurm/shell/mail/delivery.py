@@ -7,13 +7,13 @@ import signal
 import sys
 from itertools import islice
 
-from .....protocol.ids import id_number
-from ....jobs.shell.mail import run_mail_program
-from ....jobs.specs.notify import are_addresses
-from ...allocation import CLUSTER_NAME
-from ...listing import SlurmJobRow
-from ...mail import JOB_TIMEOUT_S, Mail, mails_due
-from .. import formats
+from mesos_actor.features.jobs.shell.mail import run_mail_program
+from mesos_actor.features.jobs.specs.notify import are_addresses
+from mesos_actor.features.slurm.allocation import CLUSTER_NAME
+from mesos_actor.features.slurm.listing import SlurmJobRow
+from mesos_actor.features.slurm.mail import JOB_TIMEOUT_S, Mail, mails_due
+from mesos_actor.features.slurm.shell import formats
+from mesos_actor.protocol.ids import id_number
 
 MAX_MAILS = 1_000
 """For one change of one job, so that a large array does not hold up the mail of others."""

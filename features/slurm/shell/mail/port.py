@@ -9,14 +9,14 @@ import sys
 import threading
 from collections.abc import Mapping
 
-from .....protocol.ids import Address, Principal
-from .....protocol.messages.base import Message
-from .....protocol.messages.bounds import MAX_ID_CHARS
-from .....protocol.messages.jobs import MailSent, SendMail
-from .....protocol.messages.scheduler import Refused
-from .....protocol.ports import BasePort
-from .....protocol.senders import Sender, may_send
-from ...mail import JOB_TIMEOUT_S
+from mesos_actor.features.slurm.mail import JOB_TIMEOUT_S
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
+from mesos_actor.protocol.messages.jobs import MailSent, SendMail
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = {SendMail: Sender.PORT}
 

@@ -13,9 +13,9 @@ import threading
 import time
 from collections.abc import Iterator
 
-from .....isolation.portable_calls import spawn_in_session
-from .....protocol.errors import MesosActorError
-from .. import sandbox
+from mesos_actor.features.slurm.shell import sandbox
+from mesos_actor.isolation.portable_calls import spawn_in_session
+from mesos_actor.protocol.errors import MesosActorError
 
 NAME = "MESOS_ACTOR_SLURM_KEEPER"
 """The variable with the name of the keeper's socket."""

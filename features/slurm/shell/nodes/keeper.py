@@ -18,12 +18,12 @@ import termios
 import time
 from collections.abc import Callable
 
-from .....isolation.confinement.namespaces import close_from
-from .....isolation.confinement.syscalls import PR_SET_CHILD_SUBREAPER, prctl
-from .....isolation.launcher.process_tree import kill_descendants
-from ...link import Frame, Kind, Link, Start
-from .. import sandbox
-from .bridge import NAME, PIECE_BYTES
+from mesos_actor.features.slurm.link import Frame, Kind, Link, Start
+from mesos_actor.features.slurm.shell import sandbox
+from mesos_actor.features.slurm.shell.nodes.bridge import NAME, PIECE_BYTES
+from mesos_actor.isolation.confinement.namespaces import close_from
+from mesos_actor.isolation.confinement.syscalls import PR_SET_CHILD_SUBREAPER, prctl
+from mesos_actor.isolation.launcher.process_tree import kill_descendants
 
 START_PATIENCE_S = 60
 """A keeper that has run nothing leaves no trace, so a late `srun` just gets a new one."""

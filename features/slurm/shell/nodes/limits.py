@@ -6,8 +6,8 @@ import resource
 import sys
 from collections.abc import Mapping
 
-from .....protocol.errors import InvalidInput
-from .....transport.descriptors import inherited
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.transport.descriptors import inherited
 
 NAMES = ("AS", "CORE", "CPU", "DATA", "FSIZE", "MEMLOCK", "NOFILE", "NPROC", "RSS", "STACK")
 

@@ -8,8 +8,8 @@ import signal
 import threading
 from collections.abc import Mapping
 
-from ....pmi.shell.endpoints import Endpoints
-from ....pmi.world import World
+from mesos_actor.features.pmi.shell.endpoints import Endpoints
+from mesos_actor.features.pmi.world import World
 
 
 def create_world(hosts: list[str], task_counts: list[int]) -> World:

@@ -12,17 +12,17 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from .....isolation.launcher.output_note import write_notes
-from .....isolation.launcher.soft_limits import raise_soft_limits
-from .....isolation.portable_calls import pidfd_open, spawn_in_session
-from .....protocol import environment
-from .....protocol.errors import MesosActorError
-from ...allocation import PACKED, Allocation
-from .. import sandbox
-from ..commands import write_commands
-from ..sandbox import FORWARDED, SHELL, STEPS
-from . import limits, script
-from .bridge import Keepers
+from mesos_actor.features.slurm.allocation import PACKED, Allocation
+from mesos_actor.features.slurm.shell import sandbox
+from mesos_actor.features.slurm.shell.commands import write_commands
+from mesos_actor.features.slurm.shell.nodes import limits, script
+from mesos_actor.features.slurm.shell.nodes.bridge import Keepers
+from mesos_actor.features.slurm.shell.sandbox import FORWARDED, SHELL, STEPS
+from mesos_actor.isolation.launcher.output_note import write_notes
+from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits
+from mesos_actor.isolation.portable_calls import pidfd_open, spawn_in_session
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.errors import MesosActorError
 
 ATTEND_WITHIN_S = 60
 """A job of `srun` fails if that has not begun its step by then: it has died while the job waited."""
@@ -123,7 +123,7 @@ def _await_srun() -> int:
 
 def _signal_session(session: int, number: int) -> int:
     """Signal the live processes of the script's session, and return how many there are."""
-    from .....isolation.launcher.process_tree import signal_session
+    from mesos_actor.isolation.launcher.process_tree import signal_session
 
     if not session:  # no script runs on this node
         return 0

@@ -23,17 +23,17 @@ from collections.abc import Mapping
 
 import msgspec
 
-from .....isolation.exec_sessions.stand_in import ASKS_FOR_SIGNAL, StandIn
-from .....isolation.launcher.program import Shortcut
-from .....isolation.pipeline.command import owner_of
-from .....protocol.environment import SANDBOX
-from .....protocol.errors import MesosActorError
-from .....protocol.messages.values import Command
-from ...allocation import NODES, PACKED, REQUEST, Allocation, Node
-from ...request import PLAIN_COMMAND, Request
-from .. import sandbox
-from ..commands import COMMANDS, shared_wrapper_script
-from . import limits, script
+from mesos_actor.features.slurm.allocation import NODES, PACKED, REQUEST, Allocation, Node
+from mesos_actor.features.slurm.request import PLAIN_COMMAND, Request
+from mesos_actor.features.slurm.shell import sandbox
+from mesos_actor.features.slurm.shell.commands import COMMANDS, shared_wrapper_script
+from mesos_actor.features.slurm.shell.nodes import limits, script
+from mesos_actor.isolation.exec_sessions.stand_in import ASKS_FOR_SIGNAL, StandIn
+from mesos_actor.isolation.launcher.program import Shortcut
+from mesos_actor.isolation.pipeline.command import owner_of
+from mesos_actor.protocol.environment import SANDBOX
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.messages.values import Command
 
 MAX_REQUEST_BYTES = 16 << 10
 MAX_UNPACKED_BYTES = 256 << 10

@@ -7,9 +7,9 @@ import re
 import time
 from collections.abc import Mapping
 
-from .....protocol.environment import OF_THREADS, PYTHON_UNBUFFERED, SANDBOX
-from ...allocation import NODES, PACKED, TIME_LIMIT, Allocation
-from .. import sandbox
+from mesos_actor.features.slurm.allocation import NODES, PACKED, TIME_LIMIT, Allocation
+from mesos_actor.features.slurm.shell import sandbox
+from mesos_actor.protocol.environment import OF_THREADS, PYTHON_UNBUFFERED, SANDBOX
 
 BASH_ENV = f'PATH="${SANDBOX}/{sandbox.FOLDER}/bin:$PATH"; unset BASH_ENV\n'.encode()
 """Puts our commands back on the PATH of a login shell, which /etc/profile replaces."""

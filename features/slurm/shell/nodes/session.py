@@ -12,12 +12,12 @@ import signal
 import sys
 from typing import TYPE_CHECKING
 
-from .....protocol.environment import PYTHON
-from ...allocation import NODES, PACKED, REQUEST, Allocation
-from .. import sandbox
+from mesos_actor.features.slurm.allocation import NODES, PACKED, REQUEST, Allocation
+from mesos_actor.features.slurm.shell import sandbox
+from mesos_actor.protocol.environment import PYTHON
 
 if TYPE_CHECKING:
-    from .....protocol.messages.values import Command
+    from mesos_actor.protocol.messages.values import Command
 
 _OWN_NAMES = "MESOS_ACTOR_SLURM_SESSION"
 """The names of the variables that the session's command sets, as JSON. These win over the submitter's."""
@@ -32,7 +32,7 @@ def wrap_session(command: Command) -> Command:
     # Imported here, because only the agent needs them.
     from msgspec.structs import replace
 
-    from .....isolation.pipeline.command import argv_of
+    from mesos_actor.isolation.pipeline.command import argv_of
 
     if REQUEST not in command.env or NODES not in command.env:
         return command
@@ -43,7 +43,7 @@ def wrap_session(command: Command) -> Command:
 
 
 def _build_environment() -> dict[str, str]:
-    from .node import job_environment
+    from mesos_actor.features.slurm.shell.nodes.node import job_environment
 
     own_names = json.loads(os.environ.pop(_OWN_NAMES))
     submitted_env = sandbox.unpack(os.environ[PACKED])["env"] if PACKED in os.environ else {}

@@ -8,9 +8,9 @@ import os
 from collections import Counter
 from typing import NamedTuple
 
-from .....isolation.launcher.process_tree import children_of, descendants_of, read
-from .....isolation.memory_use import read_process_memory
-from .. import sandbox
+from mesos_actor.features.slurm.shell import sandbox
+from mesos_actor.isolation.launcher.process_tree import children_of, descendants_of, read
+from mesos_actor.isolation.memory_use import read_process_memory
 
 STEP_NUMBER = "MESOS_ACTOR_SLURM_MEASURED"
 

@@ -6,12 +6,12 @@ import json
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from ...allocation import CLUSTER_NAME
-from ...listing import ListingEntry
-from .. import formats
+from mesos_actor.features.slurm.allocation import CLUSTER_NAME
+from mesos_actor.features.slurm.listing import ListingEntry
+from mesos_actor.features.slurm.shell import formats
 
 if TYPE_CHECKING:
-    from .....protocol.rows import JsonObject
+    from mesos_actor.protocol.rows import JsonObject
 
 
 def print_jobs(entries: Iterable[ListingEntry]) -> None:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import time
 from functools import partial
 
-from .....protocol.errors import InvalidInput, NotFound
-from ...allocation import CLUSTER_NAME
-from ...known_options.queries import SEFF
-from ...listing import LIVE, JobId, ListingEntry, parse_ids
-from ...options import Options
-from .. import cluster, formats, sacct
-from ..ended import refuse_forgotten
-from ..formats import duration
+from mesos_actor.features.slurm.allocation import CLUSTER_NAME
+from mesos_actor.features.slurm.known_options.queries import SEFF
+from mesos_actor.features.slurm.listing import LIVE, JobId, ListingEntry, parse_ids
+from mesos_actor.features.slurm.options import Options
+from mesos_actor.features.slurm.shell import cluster, formats, sacct
+from mesos_actor.features.slurm.shell.ended import refuse_forgotten
+from mesos_actor.features.slurm.shell.formats import duration
+from mesos_actor.protocol.errors import InvalidInput, NotFound
 
 OPTIONS = SEFF
 HISTORY_LAG_S = 5

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from .....protocol.errors import NotFound
-from ...allocation import CLUSTER_NAME
-from ...known_options.queries import SPRIO
-from ...listing import PENDING, ListingEntry, parse_ids
-from ...options import Options
-from .. import cluster, formats
-from ..formats import Field, Format, priority
+from mesos_actor.features.slurm.allocation import CLUSTER_NAME
+from mesos_actor.features.slurm.known_options.queries import SPRIO
+from mesos_actor.features.slurm.listing import PENDING, ListingEntry, parse_ids
+from mesos_actor.features.slurm.options import Options
+from mesos_actor.features.slurm.shell import cluster, formats
+from mesos_actor.features.slurm.shell.formats import Field, Format, priority
+from mesos_actor.protocol.errors import NotFound
 
 OPTIONS = SPRIO
 SHORT = "%.15i %9r %.10Y %.10S %.10F"

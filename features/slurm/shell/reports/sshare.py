@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .....protocol.validation.quotas import lineage
-from .....runtime.client import Client
-from ...allocation import CLUSTER_NAME
-from ...known_options.fields import SSHARE_EMPTY
-from ...known_options.queries import SSHARE
-from ...options import Options
-from .. import cluster, formats
-from ..sacct import parse_column, print_table
+from mesos_actor.features.slurm.allocation import CLUSTER_NAME
+from mesos_actor.features.slurm.known_options.fields import SSHARE_EMPTY
+from mesos_actor.features.slurm.known_options.queries import SSHARE
+from mesos_actor.features.slurm.options import Options
+from mesos_actor.features.slurm.shell import cluster, formats
+from mesos_actor.features.slurm.shell.sacct import parse_column, print_table
+from mesos_actor.protocol.validation.quotas import lineage
+from mesos_actor.runtime.client import Client
 
 if TYPE_CHECKING:
-    from .....protocol.rows.queue import ShareRow
+    from mesos_actor.protocol.rows.queue import ShareRow
 
 OPTIONS = SSHARE
 DEFAULT = "Account,User,RawShares,NormShares,RawUsage,EffectvUsage,FairShare"

@@ -13,20 +13,26 @@ import time
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from .....protocol import environment
-from .....protocol.backoff import Backoff
-from .....protocol.errors import MesosActorError, Unavailable
-from .....protocol.messages.exec_sessions import CHUNK_BYTES
-from .....protocol.task_state import TERMINAL, TaskState
-from .....runtime.agent_client import read_task
-from .....runtime.client import Client
-from ....jobs.summary import has_ended
-from ...link import Frame, Kind, Link
-from ..nodes.step import KILL_WAIT_S
-from .connections import BridgeFailed, Broken, HungUp, LocalConnection, SessionConnection
+from mesos_actor.features.jobs.summary import has_ended
+from mesos_actor.features.slurm.link import Frame, Kind, Link
+from mesos_actor.features.slurm.shell.nodes.step import KILL_WAIT_S
+from mesos_actor.features.slurm.shell.steps.connections import (
+    BridgeFailed,
+    Broken,
+    HungUp,
+    LocalConnection,
+    SessionConnection,
+)
+from mesos_actor.protocol import environment
+from mesos_actor.protocol.backoff import Backoff
+from mesos_actor.protocol.errors import MesosActorError, Unavailable
+from mesos_actor.protocol.messages.exec_sessions import CHUNK_BYTES
+from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.runtime.agent_client import read_task
+from mesos_actor.runtime.client import Client
 
 if TYPE_CHECKING:
-    from .....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 T = TypeVar("T")
 Connection = SessionConnection | LocalConnection

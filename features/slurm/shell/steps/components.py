@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from .....protocol.errors import InvalidInput
-from ....jobs.specs.fields import parse_indexes
-from ...allocation import Allocation
-from ...heterogeneous import inherited_from
-from ...known_options.jobs import SRUN
-from ...options import BadOption, Options, merged, parse
-from ...steps import StepShape, step_shape
-from .. import inherited
+from mesos_actor.features.jobs.specs.fields import parse_indexes
+from mesos_actor.features.slurm.allocation import Allocation
+from mesos_actor.features.slurm.heterogeneous import inherited_from
+from mesos_actor.features.slurm.known_options.jobs import SRUN
+from mesos_actor.features.slurm.options import BadOption, Options, merged, parse
+from mesos_actor.features.slurm.shell import inherited
+from mesos_actor.features.slurm.steps import StepShape, step_shape
+from mesos_actor.protocol.errors import InvalidInput
 
 _NOT_INHERITED = ("het-group", "nodelist", "nodefile", "relative")
 _OF_THE_WHOLE_STEP = (

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from .....protocol.errors import NotFound
-from ...allocation import CLUSTER_NAME
-from ...known_options.fields import STEP_CONSTANTS
-from ...listing import ListingEntry
-from ...options import Options
-from .. import formats
-from ..formats import NULL, Field, Format, cpu_time, date, duration, memory
-from .records import JobStep, parse_step_ids, read_running_steps, script_step
+from mesos_actor.features.slurm.allocation import CLUSTER_NAME
+from mesos_actor.features.slurm.known_options.fields import STEP_CONSTANTS
+from mesos_actor.features.slurm.listing import ListingEntry
+from mesos_actor.features.slurm.options import Options
+from mesos_actor.features.slurm.shell import formats
+from mesos_actor.features.slurm.shell.formats import NULL, Field, Format, cpu_time, date, duration, memory
+from mesos_actor.features.slurm.shell.steps.records import JobStep, parse_step_ids, read_running_steps, script_step
+from mesos_actor.protocol.errors import NotFound
 
 SQUEUE_FORMAT = "%.15i %.8j %.9P %.8u %.9M %N"
 

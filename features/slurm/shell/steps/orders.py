@@ -7,18 +7,18 @@ import os
 import signal
 from typing import TYPE_CHECKING
 
-from .....protocol.environment import SANDBOX
-from .....protocol.errors import MesosActorError
-from .....protocol.messages.exec_sessions import ReadExec, StartExec
-from .....protocol.messages.values import Command
-from .....runtime.agent_client import agent_of
-from .....runtime.client import Client, new_id
-from ....commands.shell.exec_session import ask_until_answered
-from .. import cluster, sandbox
-from .records import JobStep
+from mesos_actor.features.commands.shell.exec_session import ask_until_answered
+from mesos_actor.features.slurm.shell import cluster, sandbox
+from mesos_actor.features.slurm.shell.steps.records import JobStep
+from mesos_actor.protocol.environment import SANDBOX
+from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.messages.exec_sessions import ReadExec, StartExec
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.runtime.agent_client import agent_of
+from mesos_actor.runtime.client import Client, new_id
 
 if TYPE_CHECKING:
-    from .....protocol.rows.tasks import TaskRow
+    from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_OUTPUT_BYTES = 4 << 20
 _SIGNAL_SCRIPT = f"""cd "${SANDBOX}/{sandbox.FOLDER}" || exit

@@ -6,18 +6,18 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from .....protocol.errors import InvalidInput, Unavailable
-from .....protocol.ids import AgentId, ContainerId
-from .....protocol.messages.containers import STEP_LOG, FileData, ReadFile
-from .....runtime.client import Client, new_id
-from ... import hostlist
-from ...listing import CANCELLED, LIVE, RUNNING, JobId, ListingEntry, TaskAttempt, parse_ids
-from ...step_log import StepRecord, parse_log
-from .. import cluster, formats
+from mesos_actor.features.slurm import hostlist
+from mesos_actor.features.slurm.listing import CANCELLED, LIVE, RUNNING, JobId, ListingEntry, TaskAttempt, parse_ids
+from mesos_actor.features.slurm.shell import cluster, formats
+from mesos_actor.features.slurm.step_log import StepRecord, parse_log
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.ids import AgentId, ContainerId
+from mesos_actor.protocol.messages.containers import STEP_LOG, FileData, ReadFile
+from mesos_actor.runtime.client import Client, new_id
 
 if TYPE_CHECKING:
-    from .....protocol.messages.base import Message
-    from .....protocol.rows.hosts import HostRow
+    from mesos_actor.protocol.messages.base import Message
+    from mesos_actor.protocol.rows.hosts import HostRow
 
 BATCH = "batch"
 MAX_JOBS = 2_000
@@ -170,7 +170,7 @@ class _LogReader:
 async def _read_logs(
     client: Client, located: list[tuple[ListingEntry, TaskAttempt]]
 ) -> tuple[dict[str, list[JobStep]], set[str]]:
-    from .....runtime.fan_out import fan_out  # a listing without started jobs needs no loop
+    from mesos_actor.runtime.fan_out import fan_out  # a listing without started jobs needs no loop
 
     reader = _LogReader(client, await client.query("agents"))
     found = await fan_out(located, lambda pair: reader.read_steps(*pair), READS_AT_ONCE)

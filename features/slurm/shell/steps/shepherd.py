@@ -13,11 +13,11 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 
-from .....protocol.durations import FAILOVER_TIMEOUT_S
-from .....runtime.client import Client
-from .. import cluster, sandbox
-from ..nodes.step import PLAN
-from .attachment import Attachment
+from mesos_actor.features.slurm.shell import cluster, sandbox
+from mesos_actor.features.slurm.shell.nodes.step import PLAN
+from mesos_actor.features.slurm.shell.steps.attachment import Attachment
+from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
+from mesos_actor.runtime.client import Client
 
 _SCRIPT = 'read -r line || exec "$0" -E -P -m mesos_actor.slurm shepherd'
 _TASK_KEYS = ("task_id", "framework_id", "container_id", "hostname", "agent_address")

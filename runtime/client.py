@@ -48,9 +48,10 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.flow import Flows
     from mesos_actor.protocol.messages.access import Join
     from mesos_actor.protocol.messages.clients import Order, ResolveImage
-    from mesos_actor.protocol.messages.containers import FindRemovals, ListFiles, ReadFile, SendWorkdir
+    from mesos_actor.protocol.messages.containers import FindRemovals, ListFiles, ReadFile
     from mesos_actor.protocol.messages.history import QueryHistory
     from mesos_actor.protocol.messages.jobs import ReadJob, SubmitJob
+    from mesos_actor.protocol.messages.results import SendWorkdir
     from mesos_actor.protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
     from mesos_actor.protocol.rows.explanations import Explanation
     from mesos_actor.protocol.rows.hosts import HostRow

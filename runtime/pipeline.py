@@ -11,8 +11,9 @@ from typing import Generic, TypeVar
 from mesos_actor.protocol.flow import MAX_WINDOW_BYTES, PIECE_BYTES, Flow
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import FileData, FileList, ListFiles, ReadFile, SendWorkdir
+from mesos_actor.protocol.messages.containers import FileData, FileList, ListFiles, ReadFile
 from mesos_actor.protocol.messages.exec_sessions import ExecResult, ReadExec, WriteExec
+from mesos_actor.protocol.messages.results import SendWorkdir
 from mesos_actor.runtime.client import Client
 
 R = TypeVar("R", bound=ReadFile | ListFiles | ReadExec | WriteExec | SendWorkdir)

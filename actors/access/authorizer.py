@@ -21,10 +21,11 @@ from mesos_actor.protocol.messages.access import ApplyTeams, ChangeAccess, PutSe
 from mesos_actor.protocol.messages.agents import RegisterAgent, RegistrationPart
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, OnBehalf, ResolveImage
-from mesos_actor.protocol.messages.containers import ListFiles, ReadFile, SendWorkdir
+from mesos_actor.protocol.messages.containers import ListFiles, ReadFile
 from mesos_actor.protocol.messages.jobs import PollJobs, ReportWait, SubmitJob
 from mesos_actor.protocol.messages.page import AskOnBehalf
 from mesos_actor.protocol.messages.registry import AccessRecord, Committed, SetAccess
+from mesos_actor.protocol.messages.results import SendWorkdir
 from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
 from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, JOB_PRINCIPAL, TRUSTED, may_act_for
 from mesos_actor.protocol.senders import Sender

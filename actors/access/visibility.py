@@ -96,7 +96,7 @@ class Viewer:
 
     def completed(self) -> list[FrameworkEntry]:
         """The visible ones of the few removed frameworks whose tasks are still known."""
-        return [framework for framework in self._cluster.completed if self.sees(framework.framework_id)]
+        return [framework for framework in self._cluster.completed.frameworks if self.sees(framework.framework_id)]
 
     def events(self, events: Iterable[ClusterEvent]) -> Iterable[ClusterEvent]:
         """`events` without those of hidden frameworks, which is much faster than `visible` for their rows."""

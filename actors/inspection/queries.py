@@ -221,7 +221,7 @@ def agent_state(agent: AgentEntry) -> str:
 
 def agent_mode(cluster: ClusterState, agent: AgentEntry | AgentRecord) -> str:
     """What operators have ordered: `down`, `drained`, `draining`, `cordoned`, `scheduled`, or nothing."""
-    if cluster.is_down(agent.info):
+    if cluster.schedule.is_down(agent.info):
         return "down"
     if agent.cordon is None:
         return "scheduled" if agent.agent_id in cluster.vacating else ""

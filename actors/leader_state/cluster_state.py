@@ -7,41 +7,40 @@ everything else at once. `consistency.py` checks both.
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterable
 from typing import TypeVar
 
 from mesos_actor.actors.composition import Composition
 from mesos_actor.actors.leader_state.audit_log import AuditLog
 from mesos_actor.actors.leader_state.change_log import ChangeLog
+from mesos_actor.actors.leader_state.completed import CompletedTable
 from mesos_actor.actors.leader_state.entries import (
-    ENTRY_BYTES,
     AgentEntry,
     ExecutorEntry,
     FrameworkEntry,
     PrincipalUsage,
-    Refusal,
     TaskEntry,
-    past_bytes,
-    refusal_bytes,
     update_bytes,
 )
 from mesos_actor.actors.leader_state.framework_index import FrameworkIndex
 from mesos_actor.actors.leader_state.host_kinds import HostKinds
 from mesos_actor.actors.leader_state.key_table import KeyTable
+from mesos_actor.actors.leader_state.maintenance_schedule import MaintenanceSchedule
 from mesos_actor.actors.leader_state.master_process import MasterProcess
+from mesos_actor.actors.leader_state.preferences import preferences_of
+from mesos_actor.actors.leader_state.restore import RestoreState
 from mesos_actor.actors.leader_state.secret_store import SecretStore
 from mesos_actor.actors.leader_state.slow_hosts import HostSpeeds
 from mesos_actor.actors.leader_state.suspects import Suspect
 from mesos_actor.actors.leader_state.time_limits import TimeLimitTable, withheld_constraints
-from mesos_actor.actors.scheduling import HostSpec, Preferences, SchedulerCore
+from mesos_actor.actors.leader_state.unreachable_tasks import UnreachableTasks
+from mesos_actor.actors.scheduling import HostSpec, SchedulerCore
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.actors.task_history import note
-from mesos_actor.actors.task_ports import port_owner
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.decoded_size import decoded_bytes
-from mesos_actor.protocol.fair_bounds import evicted
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,
@@ -52,8 +51,6 @@ from mesos_actor.protocol.ids import (
     Principal,
     Role,
     TaskId,
-    id_error,
-    id_number,
     is_sidecar,
     node_of,
 )
@@ -62,11 +59,8 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import MAX_FEW
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.health import DISK_HANGS, LAUNCHER, OBSTACLES
-from mesos_actor.protocol.messages.hosts import HOST_STOPS, MachineId, Maintenance
+from mesos_actor.protocol.messages.hosts import HOST_STOPS, Maintenance
 from mesos_actor.protocol.messages.jobs import (
-    PARENT_LABEL,
-    PLAIN_FRAMEWORK,
-    WORKERS_LABEL,
     SubmitJob,
     claimed_properties,
     is_batch,
@@ -74,17 +68,12 @@ from mesos_actor.protocol.messages.jobs import (
 from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord, GoneAgentsRecord
 from mesos_actor.protocol.messages.scheduler import Subscribe
-from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
+from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.priorities import EXCLUSIVE_LABEL, REVOCABLE_LABEL, min_tasks_of, nice_of, priority_of
+from mesos_actor.protocol.priorities import EXCLUSIVE_LABEL
 from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
-from mesos_actor.protocol.validation.hosts import canonical, machine_ids
 
-MAX_AWAITED = 10_000
-"""Limit on awaited tasks per client, which could invent task ids. The oldest is evicted; its framework learns its state
-at the next reconciliation."""
-TaskKey = tuple[FrameworkId, TaskId]
 MAX_KILLS = 10_000
 """Limit on pending kills of still unknown tasks on a silent agent. Further ones are dropped: the framework retries."""
 MAX_MAIL = 4
@@ -94,46 +83,8 @@ MAX_MAILED_STATUSES = 2 * MAX_FEW
 Key = tuple[FrameworkId, AgentId, Role]
 K = TypeVar("K")
 V = TypeVar("V")
-
-
-# Tasks that this leader has reported as unreachable without having an entry for them.
-#
-# A leader that marks an agent unreachable remembers its tasks and resolves them when the agent returns. The next leader
-# learns of such tasks only from frameworks' reconciliation requests. After replying UNREACHABLE it must also deliver
-# the outcome: an agent that returns without such a task is asked to report it as missing.
-
 MAX_LONGEST_RUNS = 10_000
 """Principals whose longest task is remembered. The planner takes any other for a newcomer."""
-
-
-class UnreachableTasks:
-    """The awaited tasks, by agent. The caller must skip frameworks that have since been removed."""
-
-    def __init__(self) -> None:
-        self._by_principal: dict[Principal, dict[tuple[AgentId, TaskKey], None]] = {}
-        self._by_agent: dict[AgentId, dict[TaskKey, Principal]] = {}
-
-    def add(self, principal: Principal, framework_id: FrameworkId, task_id: TaskId, agent_id: AgentId) -> None:
-        """Record that a task on this agent was reported as unreachable to a framework of `principal`. Invalid task ids
-        are ignored."""
-        if id_error(task_id) is not None:
-            return
-
-        awaited = self._by_principal.setdefault(principal, {})
-        key = (framework_id, task_id)
-        awaited[agent_id, key] = None
-        self._by_agent.setdefault(agent_id, {})[key] = principal
-        if len(awaited) > MAX_AWAITED:
-            oldest_agent_id, oldest_key = next(iter(awaited))
-            del awaited[oldest_agent_id, oldest_key]
-            del self._by_agent[oldest_agent_id][oldest_key]
-
-    def pop(self, agent_id: AgentId) -> list[TaskKey]:
-        """Remove and return the tasks awaited on this agent, whose outcome is now known."""
-        awaited = self._by_agent.pop(agent_id, {})
-        for key, principal in awaited.items():
-            del self._by_principal[principal][agent_id, key]
-        return list(awaited)
 
 
 class ClusterState:
@@ -162,16 +113,10 @@ class ClusterState:
         self.awaited = UnreachableTasks()
         self.frameworks: dict[FrameworkId, FrameworkEntry] = {}
         self.removed: dict[FrameworkId, FrameworkRecord] = {}
-        #: those of `frameworks` that a restored registry lacks (membership/restores.py)
         self.failures = process.failures
+        self.restore = RestoreState()
+        #: those of `frameworks` that a restored registry lacks (membership/restores.py)
         self.orphans: dict[FrameworkId, FrameworkEntry] = {}
-        #: when the restored backup was made, or 0; and when the oldest of the masters' disks joined, as at a restore
-        self.backup_us = 0
-        self.founded_us = 0
-        #: the frameworks with lower numbers have come from that backup
-        self.restored_below = 0
-        #: as in ClusterRecord
-        self.is_restore_held = False
         #: `ClusterRecord.release`
         self.finished_release = str(releases.THIS)
         #: As in Followers.
@@ -194,7 +139,7 @@ class ClusterState:
         self.scheduler_owners: dict[tuple[Principal, Address], Principal] = {}
         #: agents that have not reported their tasks yet
         self.not_reregistered: dict[AgentId, None] = {}
-        self.completed: deque[FrameworkEntry] = deque(maxlen=settings.max_completed_frameworks)
+        self.completed = CompletedTable(settings, self.frameworks, changes)
         self.access = Access()
         self.usages: dict[Principal, PrincipalUsage] = {}
         #: principal -> the duration of the longest task that it has finished; the latest to finish one is last
@@ -224,9 +169,7 @@ class ClusterState:
         self.last_number = 0
         #: whether an agent has had operations in this term; reservations can make offers and rows large
         self.has_ledgers = False
-        self.maintenance = Maintenance()
-        self._schedule: dict[MachineId, Unavailability] = {}
-        self._down: set[MachineId] = set()
+        self.schedule = MaintenanceSchedule(Maintenance())
         #: agents that are draining or in the maintenance schedule
         self.vacating: dict[AgentId, AgentEntry] = {}
         #: those of `agents` that are ephemeral
@@ -296,28 +239,13 @@ class ClusterState:
 
     def set_maintenance(self, maintenance: Maintenance) -> None:
         """Replace the schedule. The caller applies it to each agent."""
-        self.maintenance = maintenance
-        self._schedule = {
-            canonical(machine): window.unavailability for window in maintenance.windows for machine in window.machines
-        }
-        self._down = set(map(canonical, maintenance.down))
+        self.schedule = MaintenanceSchedule(maintenance)
         self.changes.note(("master",))
-
-    def is_down(self, info: AgentInfo) -> bool:
-        """Whether the agent's machine is down for maintenance."""
-        return bool(self._down) and not self._down.isdisjoint(machine_ids(info))
-
-    def _unavailability_of(self, info: AgentInfo) -> Unavailability | None:
-        if self._schedule:
-            for machine in machine_ids(info):
-                if machine in self._schedule:
-                    return self._schedule[machine]
-        return None
 
     def apply_schedule(self, entry: AgentEntry) -> bool:
         """Update what follows from the schedule and the agent's cordon. Returns whether its maintenance has changed."""
-        unavailability = self._unavailability_of(entry.info)
-        is_down = self.is_down(entry.info)
+        unavailability = self.schedule.unavailability_of(entry.info)
+        is_down = self.schedule.is_down(entry.info)
         changed = unavailability != entry.unavailability or is_down != entry.down
         entry.unavailability = unavailability
         entry.down = is_down
@@ -357,14 +285,6 @@ class ClusterState:
         _discard(self.agents_on, node_of(entry.address), entry)
         entry.address = Address("")
 
-    def is_restored(self, framework: FrameworkEntry | FrameworkRecord) -> bool:
-        """Whether the framework has come from a backup."""
-        return bool(self.restored_below) and id_number(framework.framework_id) < self.restored_below
-
-    def is_restored_batch(self, framework: FrameworkEntry) -> bool:
-        """Whether the framework is a batch whose log has come from a backup."""
-        return self.is_restored(framework) and is_batch(framework.job)
-
     @property
     def is_upgrade_finished(self) -> bool:
         """Whether the additions of this release may be stored."""
@@ -375,23 +295,13 @@ class ClusterState:
         release = releases.parse_release(message.release)
         return releases.addition_error(message.addition, release, self.finished_release) or ""
 
-    def is_held_by_restore(self, framework: FrameworkEntry | FrameworkRecord) -> bool:
-        """Whether the job may start nothing until an operator releases the jobs of the restored backup."""
-        if not self.is_restore_held or framework.job is None:
-            return False
-        return framework.job.properties.is_held_by_restores and self.is_restored(framework)
-
     def is_any_connected(self, agent_ids: Iterable[AgentId]) -> bool:
         """Whether one of these agents is connected."""
         return any(agent_id in self.agents and self.agents[agent_id].connected for agent_id in agent_ids)
 
     def awaits_hosts_after_restore(self, now_us: int) -> bool:
         """Whether nothing is offered, because a restored registry has agents that may still come."""
-        return bool(self.not_reregistered) and self.is_just_restored(now_us)
-
-    def is_just_restored(self, now_us: int) -> bool:
-        """Whether the registry came from a backup so lately that agents may still be finding the masters."""
-        return bool(self.backup_us) and 0 <= now_us - self.founded_us < self.settings.reregister_window_ms * 1_000
+        return bool(self.not_reregistered) and self.restore.is_recent(now_us, self.settings)
 
     def forget_agent(self, entry: AgentEntry, record: AgentRecord | None) -> None:
         """Remove an agent that is unreachable or gone (`record`), or has left. Its tasks must be removed first."""
@@ -461,37 +371,19 @@ class ClusterState:
         self.role_members.update(info.roles)
         entry.info = info
         self.framework_index.put(entry.framework_id, info)
-        self.scheduling.set_preferences(entry.framework_id, self._preferences_of(entry))
+        self.scheduling.set_preferences(entry.framework_id, preferences_of(entry, self.may_fix_ports(entry.info)))
 
     def refresh_preferences(self, entry: FrameworkEntry) -> None:
         """Tell the scheduler core if a new access table has changed what the framework may do."""
         known = self.scheduling.state.frameworks[entry.framework_id].preferences
         if known.may_use_unlisted_ports != self.may_fix_ports(entry.info):
-            self.scheduling.set_preferences(entry.framework_id, self._preferences_of(entry))
+            self.scheduling.set_preferences(entry.framework_id, preferences_of(entry, self.may_fix_ports(entry.info)))
 
     def may_fix_ports(self, info: FrameworkInfo) -> bool:
         """Whether it is a job that may take ports outside the agents' resources. A team could block the host's."""
         if not claimed_properties(info.labels).may_fix_ports:
             return False
         return not self.access.enforced or self.access.has(info.principal, "all")
-
-    def _preferences_of(self, framework: FrameworkEntry) -> Preferences:
-        info = framework.info
-        kind = PLAIN_FRAMEWORK if framework.job is None else framework.job.properties
-        return Preferences(
-            principal=info.principal,
-            priority=priority_of(info.labels),
-            nice=nice_of(info.labels),
-            takes_revocable=REVOCABLE_LABEL in info.labels or "REVOCABLE_RESOURCES" in (info.capabilities or ()),
-            is_queued=kind.runs_to_completion,
-            always_declares=claimed_properties(info.labels).declares_batch_demand,
-            is_service=kind.runs_until_stopped,
-            is_on_every_host=framework.is_on_every_host,
-            may_use_unlisted_ports=self.may_fix_ports(info),
-            port_owner=port_owner(info),
-            min_tasks=min_tasks_of(info.labels),
-            driver=FrameworkId(info.labels.get(PARENT_LABEL, "") if WORKERS_LABEL in info.labels else ""),
-        )
 
     def change_owner(self, entry: FrameworkEntry, info: FrameworkInfo) -> None:
         """Move a disconnected job, which has no executors, from one client key to that of `info`."""
@@ -589,32 +481,16 @@ class ClusterState:
         self.framework_index.put_ended(record)
         entry.unregistered_us = record.since_us
         entry.job = None
-        if len(self.completed) == self.completed.maxlen and self.completed:
-            self._evict_completed_framework()
-        elif entry.usage is not None and not self.completed.maxlen:
-            entry.shrink()
+        self.completed.add_framework(entry, self.access)
 
-        self.completed.append(entry)
         # The scheduler core must get the framework's resources back while it still knows the framework.
         self.flush()
         self.scheduling.remove_framework(entry.framework_id)
 
     def forget_unused_usages(self) -> None:
         """Drop the `usages` of the principals of which no framework is left, live or completed."""
-        in_use = {framework.usage for framework in (*self.frameworks.values(), *self.completed)}
+        in_use = {framework.usage for framework in (*self.frameworks.values(), *self.completed.frameworks)}
         self.usages = {principal: usage for principal, usage in self.usages.items() if usage in in_use}
-
-    def _evict_completed_framework(self) -> None:
-        position = 0
-        if self.access.enforced:  # one team must not push all the others' frameworks out
-            teams = [self.access.team_of(framework.info.principal) for framework in self.completed]
-            (position,) = evicted(teams, 1)
-
-        framework = self.completed[position]
-        self.changes.note(("framework", framework.framework_id))
-        if framework.usage is not None:
-            framework.shrink()
-        del self.completed[position]
 
     # -- tasks
 
@@ -763,75 +639,7 @@ class ClusterState:
             if len(framework.unreachable) > self.settings.max_completed_tasks_per_framework:
                 self.pop_unreachable(framework, next(iter(framework.unreachable)))
         else:
-            self._complete(framework, task)
-
-    def _complete(self, framework: FrameworkEntry, task: TaskEntry) -> None:
-        """Add a task to the ring buffer of ended tasks, evicting the oldest."""
-        ring = framework.completed
-        self.changes.note(task)
-        if len(ring) == ring.maxlen:
-            oldest = ring[0] if ring else task  # a ring of size 0 drops the task itself
-            self.changes.note(oldest.number)
-            if oldest.size_bytes:
-                oldest.shrink()
-
-        ring.append(task)
-        if framework.usage is not None:
-            self._add_past(framework.usage, ENTRY_BYTES + task.size_bytes)
-
-    def add_refusal(self, framework: FrameworkEntry, refusal: Refusal) -> None:
-        """Remember a refused launch, for `why`."""
-        framework.refusals.append(refusal)
-        if framework.usage is not None:
-            self._add_past(framework.usage, refusal_bytes(refusal))
-
-    def _add_past(self, usage: PrincipalUsage, size_bytes: int) -> None:
-        """Count an ended task or a refusal. Above the limit, evict down to half, from the largest frameworks."""
-        usage.past_bytes += size_bytes
-        # Trimming measures all the principal's history. Going down to half keeps that from recurring with each task.
-        limit_bytes = self.settings.max_task_bytes_per_principal // 4
-        if not 0 < limit_bytes < usage.past_bytes:
-            return
-
-        sizes = {
-            framework: past_bytes(framework)
-            for framework in (*self.frameworks.values(), *self.completed)
-            if framework.usage is usage
-        }
-
-        # Max-min fairness: from the smallest on, each framework may keep an equal share of the room that is left.
-        usage.past_bytes = 0
-        for position, framework in enumerate(sorted(sizes, key=sizes.__getitem__)):
-            share_bytes = (limit_bytes // 2 - usage.past_bytes) // (len(sizes) - position)
-            kept_bytes = sizes[framework]
-            while kept_bytes > share_bytes:
-                kept_bytes -= self._evict_oldest(framework)
-            usage.past_bytes += kept_bytes
-
-    def _evict_oldest(self, framework: FrameworkEntry) -> int:
-        """Forget the framework's oldest ended task or refusal, and return its size in bytes."""
-        tasks = framework.completed
-        refusals = framework.refusals
-        if refusals and (not tasks or refusals[0].time_us <= tasks[0].updated_us):
-            return refusal_bytes(refusals.popleft())
-
-        task = tasks.popleft()
-        size_bytes = ENTRY_BYTES + task.size_bytes
-        self.changes.note(task.number)
-        task.shrink()
-        return size_bytes
-
-    def resize_rings(self) -> None:
-        """Apply changed limits on the ended frameworks and tasks that are remembered. The oldest are forgotten."""
-        while len(self.completed) > self.settings.max_completed_frameworks:
-            self.changes.note(("framework", self.completed.popleft().framework_id))
-        self.completed = deque(self.completed, self.settings.max_completed_frameworks)
-        limit = self.settings.max_completed_tasks_per_framework
-        for framework in (*self.frameworks.values(), *self.completed):
-            while len(framework.completed) > limit:
-                self.changes.note(framework.completed.popleft().number)
-            if framework.completed.maxlen != limit:
-                framework.completed = deque(framework.completed, limit)
+            self.completed.add_task(framework, task)
 
     def pop_unreachable(self, framework: FrameworkEntry, task_id: TaskId) -> TaskEntry | None:
         """Remove and return a task's unreachable entry, if any: the task is back with a new entry, or is forgotten."""
@@ -851,7 +659,7 @@ class ClusterState:
             del framework.unreachable[task.task_id]
             _discard(self.unreachable_on, agent_id, task)
             self.change(task, state, now_us, reason, message)
-            self._complete(framework, task)
+            self.completed.add_task(framework, task)
         return tasks
 
     # -- executors

@@ -97,7 +97,7 @@ class TermTables:
         """Pass reloaded settings to the tables that have copied some."""
         self.outstanding.set_timeout(settings.offer_timeout_ms * 1_000)
         self.liveness.max_missed = settings.max_missed_pings
-        self.cluster.resize_rings()
+        self.cluster.completed.resize(settings)
 
 
 class TermPart:

@@ -80,7 +80,7 @@ class Rows:
     def everything(self) -> list[Changed]:
         """The keys of a full snapshot, in the order in which they are sent."""
         cluster = self.cluster
-        known = (*cluster.frameworks.values(), *cluster.completed)
+        known = (*cluster.frameworks.values(), *cluster.completed.frameworks)
         found: list[Changed] = [("master",), *(("role", role) for role in cluster.weights | cluster.quotas)]
         found += [("agent", agent_id) for agent_id in (*cluster.agents, *cluster.inactive_agents)]
         found += [("framework", framework.framework_id) for framework in known]
@@ -170,7 +170,7 @@ class Rows:
             self.replies.leader,
             term.since_us,
             self.conditions.all,
-            self.cluster.maintenance,
+            self.cluster.schedule.maintenance,
             self.cluster.access.table,
             self.cluster.keys.http_secrets,
         )
@@ -197,7 +197,9 @@ class Rows:
         return None if record is None else AgentRow(agent_id, record.info, record.state, since_us=record.since_us)
 
     def _framework(self, framework_id: FrameworkId) -> FrameworkRow | None:
-        completed = (framework for framework in self.cluster.completed if framework.framework_id == framework_id)
+        completed = (
+            framework for framework in self.cluster.completed.frameworks if framework.framework_id == framework_id
+        )
         entry = self.cluster.frameworks.get(framework_id) or next(completed, None)
         if entry is None:
             return None
@@ -315,7 +317,10 @@ class Watchers(TermPart):
             self.timers.reset(ctx, "changes", max(0, self._next_us - ctx.now_us))
 
     def _has_long_past(self, watcher: _Watcher) -> bool:
-        return len(watcher.shown) > len(self.cluster.frameworks) + len(self.cluster.completed) + MAX_PAST_FRAMEWORKS
+        return (
+            len(watcher.shown)
+            > len(self.cluster.frameworks) + len(self.cluster.completed.frameworks) + MAX_PAST_FRAMEWORKS
+        )
 
     def _admits(self, ctx: Context, sender: Address, message: Watch, client: str) -> bool:
         """Whether the sender may watch, and there is room for it. Otherwise it is sent a refusal."""

@@ -714,7 +714,7 @@ class Launches(TermPart):
         text = rejection.text
         state = rejection.state
         self.journal.add(ctx, "task-refused", text, agent_id, framework.framework_id, task.task_id)
-        self.cluster.add_refusal(framework, Refusal(ctx.now_us, agent_id, task.task_id, text))
+        self.cluster.completed.add_refusal(framework, Refusal(ctx.now_us, agent_id, task.task_id, text))
         status = Status(
             task.task_id, state, Source.MASTER, reason, text, agent_id, task.executor_id, timestamp_us=ctx.now_us
         )

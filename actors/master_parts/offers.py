@@ -231,7 +231,7 @@ class Offers(TermPart):
 
         # A released batch would launch again what has ended on an agent that is still telling of its ends.
         cluster = self.cluster
-        if cluster.recalling and not cluster.is_restore_held and cluster.is_any_connected(cluster.recalling):
+        if cluster.recalling and not cluster.restore.is_held and cluster.is_any_connected(cluster.recalling):
             return False
 
         # Just after a restore, a job would launch again what a missing agent runs already.

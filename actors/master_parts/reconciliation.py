@@ -135,7 +135,7 @@ def explicit(
     if not agent_id and cluster.not_reregistered:
         return None
     may_be_recalled = agent_id in cluster.recalling if agent_id else bool(cluster.recalling)
-    if may_be_recalled and cluster.is_restored_batch(framework):
+    if may_be_recalled and cluster.restore.is_restored_batch(framework):
         return None
     lost = framework.unreachable.get(task_id)
     since_us = 0

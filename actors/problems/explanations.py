@@ -219,9 +219,9 @@ def _maintenance(view: View, match: Mapping[str, str], after: int) -> Iterator[C
     for agent in view.cluster.vacating.values():
         for machine in machine_ids(agent.info):
             agents.setdefault(machine, []).append(agent)
-    down = set(map(canonical, view.cluster.maintenance.down))
+    down = set(map(canonical, view.cluster.schedule.maintenance.down))
     rows = []
-    for window in view.cluster.maintenance.windows:
+    for window in view.cluster.schedule.maintenance.windows:
         for machine in window.machines:
             there = agents.get(canonical(machine), ())
             row = asdict(machine) | asdict(window.unavailability)

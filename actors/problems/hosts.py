@@ -259,7 +259,11 @@ def _explain_superseded(
 def _unreachable(view: View, superseded: Container[AgentId], unlisted: Container[AgentId]) -> Iterator[Problem]:
     cluster = view.cluster
     lost = [agent for agent in cluster.inactive_agents.values() if agent.state == "unreachable"]
-    lost = [agent for agent in lost if not (agent.cordon and agent.cordon.drain) and not cluster.is_down(agent.info)]
+    lost = [
+        agent
+        for agent in lost
+        if not (agent.cordon and agent.cordon.drain) and not cluster.schedule.is_down(agent.info)
+    ]
     lost = [agent for agent in lost if agent.agent_id not in unlisted]
     causes = {agent_id: kind for agent_id, kind in cluster.absences.items() if agent_id not in superseded}
     for cause, absence in _ABSENCES.items():

@@ -18,10 +18,10 @@ MAX_NAME_CHARS = 64
 def of_held_jobs(view: View) -> Iterator[Problem]:
     """Yield one problem from a restore until its release. A member gets it only if a job that she sees is held."""
     cluster = view.cluster
-    if not cluster.is_restore_held:
+    if not cluster.restore.is_held:
         return
 
-    restored = filter(cluster.is_held_by_restore, view.viewer.frameworks())
+    restored = filter(cluster.restore.holds, view.viewer.frameworks())
     held = [job for job in restored if job.progress is None or job.progress.paused == HELD_BY_RESTORE]
     if not held and not cluster.access.has(view.viewer.principal, "all"):
         return
@@ -47,7 +47,7 @@ def of_held_jobs(view: View) -> Iterator[Problem]:
         remedy="An operator must repeat the revocations since the backup, cancel the jobs that must not run again, "
         "and then release the rest.",
         command=command("release", "--restored"),
-        since_us=cluster.founded_us,
+        since_us=cluster.restore.founded_us,
         count=max(1, len(held)),
     )
 
@@ -55,7 +55,7 @@ def of_held_jobs(view: View) -> Iterator[Problem]:
 def of_awaited_hosts(view: View) -> Iterator[Problem]:
     """Yield a problem if only hosts that are away keep the released jobs from starting."""
     cluster = view.cluster
-    if cluster.is_restore_held or not cluster.awaits_hosts_after_restore(view.now_us):
+    if cluster.restore.is_held or not cluster.awaits_hosts_after_restore(view.now_us):
         return
 
     hosts = [cluster.agents[agent_id].info.hostname for agent_id in cluster.not_reregistered]
@@ -66,7 +66,7 @@ def of_awaited_hosts(view: View) -> Iterator[Problem]:
         text=f"The leader waits for {named(hosts)}, at most for reregister_window.",
         remedy="Start the agents, or mark the hosts as gone that will never return.",
         command=command("hosts"),
-        since_us=cluster.founded_us,
+        since_us=cluster.restore.founded_us,
         count=len(hosts),
     )
 
@@ -88,12 +88,14 @@ def of_orphan(orphan: FrameworkEntry) -> Problem:
 
 def of_newer_copies(cluster: ClusterState, frameworks: Iterable[FrameworkEntry]) -> Iterator[Problem]:
     """Yield a problem for each service with copies that began between the backup and the restore."""
-    if not cluster.backup_us:
+    if not cluster.restore.backup_us:
         return
 
     for service in frameworks:
         tasks = service.tasks.values() if service.job and service.job.properties.has_copies else ()
-        newer = [task.task_id for task in tasks if cluster.backup_us < task.launched_us < cluster.founded_us]
+        newer = [
+            task.task_id for task in tasks if cluster.restore.backup_us < task.launched_us < cluster.restore.founded_us
+        ]
         if newer:
             yield Problem(
                 kind="copies-newer-than-backup",
@@ -103,7 +105,7 @@ def of_newer_copies(cluster: ClusterState, frameworks: Iterable[FrameworkEntry])
                 f"{named(newer)}.",
                 remedy="Apply the service's latest file. If that changes nothing, restart the service.",
                 command=command("why", str(id_number(service.framework_id))),
-                since_us=cluster.founded_us,
+                since_us=cluster.restore.founded_us,
                 count=len(newer),
                 framework_id=service.framework_id,
             )

@@ -10,15 +10,8 @@ from mesos_actor.actors.leader_state.entries import AgentEntry
 from mesos_actor.actors.leader_term import LeaderTerm
 from mesos_actor.features.results.workdirs import RESULTS, workdir_reply
 from mesos_actor.protocol.ids import Address
-from mesos_actor.protocol.messages.containers import (
-    ArchiveAnswer,
-    AskArchive,
-    FindRemovals,
-    ListFiles,
-    ReadFile,
-    RemovalsFound,
-    SaveResults,
-)
+from mesos_actor.protocol.messages.containers import FindRemovals, ListFiles, ReadFile, RemovalsFound
+from mesos_actor.protocol.messages.results import ArchiveAnswer, AskArchive, SaveResults
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.senders import Sender
 

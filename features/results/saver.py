@@ -24,16 +24,9 @@ from mesos_actor.protocol.flow import STORE_WINDOW_BYTES, Flow
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, id_number
 from mesos_actor.protocol.messages.agents import Vacate, Vacated
 from mesos_actor.protocol.messages.base import Record
-from mesos_actor.protocol.messages.containers import (
-    STREAMS,
-    FetchNoted,
-    FileData,
-    FileList,
-    ResultsFetched,
-    ResultsSaved,
-    SaveResults,
-)
+from mesos_actor.protocol.messages.containers import STREAMS, FetchNoted, FileData, FileList, ResultsFetched
 from mesos_actor.protocol.messages.records import UserRecord
+from mesos_actor.protocol.messages.results import ResultsSaved, SaveResults
 from mesos_actor.protocol.messages.values import FrameworkInfo, Status, TaskReport
 from mesos_actor.protocol.ownership import may_act_for
 from mesos_actor.protocol.senders import Sender

@@ -15,17 +15,8 @@ from msgspec.structs import replace
 from mesos_actor.protocol.flow import PIECE_BYTES
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.bounds import MAX_FEW
-from mesos_actor.protocol.messages.containers import (
-    CURVE,
-    STEP_LOG,
-    STREAMS,
-    FileData,
-    FileList,
-    ListFiles,
-    ReadFile,
-    ResultPiece,
-    SaveResults,
-)
+from mesos_actor.protocol.messages.containers import CURVE, STEP_LOG, STREAMS, FileData, FileList, ListFiles, ReadFile
+from mesos_actor.protocol.messages.results import ResultPiece, SaveResults
 from mesos_actor.protocol.messages.values import DirectoryEntry, FrameworkInfo
 from mesos_actor.protocol.validation.output_limit import HEAD_BYTES, head_of
 

@@ -18,17 +18,17 @@ from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.protocol.flow import PIECE_BYTES
 from mesos_actor.protocol.ids import Address, AgentId, Role, local
 from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES
-from mesos_actor.protocol.messages.containers import (
+from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.jobs import is_batch
+from mesos_actor.protocol.messages.results import (
     ArchiveAnswer,
     AskArchive,
     CollectWorkdirs,
-    FileData,
     ReadWorkdir,
     ResultsSaved,
     SendWorkdir,
     WorkdirPiece,
 )
-from mesos_actor.protocol.messages.jobs import is_batch
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WORKDIRS_LABEL, WorkdirName

@@ -122,7 +122,7 @@ class Mailer:
         if job is None or not _wants_mail(job):
             return b""
 
-        completed = (framework for framework in cluster.completed if framework.framework_id == framework_id)
+        completed = (framework for framework in cluster.completed.frameworks if framework.framework_id == framework_id)
         framework = cluster.frameworks.get(framework_id) or next(completed, None)
         after = msgspec.json.encode(job_row(cluster, ctx.now_us, job, tasks_of(framework, with_ended=True)))
         if isinstance(job, FrameworkEntry):

@@ -51,7 +51,9 @@ def _ended_row(view: View, job: FrameworkRecord, match: Mapping[str, str]) -> Js
     if not _is_listed(job, since_us=0):
         return None
 
-    framework = next((known for known in view.cluster.completed if known.framework_id == job.framework_id), None)
+    framework = next(
+        (known for known in view.cluster.completed.frameworks if known.framework_id == job.framework_id), None
+    )
     return _row(view, job, tasks_of(framework, with_ended="ended_tasks" in match), match)
 
 
@@ -78,7 +80,7 @@ def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidat
         if "own" in match:
             among = view.cluster.framework_index.find(view.viewer.person, ())
 
-    completed = {framework.framework_id: framework for framework in view.cluster.completed}
+    completed = {framework.framework_id: framework for framework in view.cluster.completed.frameworks}
 
     def candidate(job: FrameworkEntry | FrameworkRecord) -> Candidate:
         number = id_number(job.framework_id)
@@ -116,7 +118,7 @@ def job_row(
     log = job.job.chunks[job.job.submitted_chunks :]
     row: JsonObject = {"framework_id": job.framework_id, "request": job.info.labels[LABEL], "now_us": now_us}
     row["owner"] = job.info.principal
-    if cluster.is_held_by_restore(job):
+    if cluster.restore.holds(job):
         row["is_held_by_restore"] = True
     if sum(map(len, log)) <= MAX_LOG_BYTES:
         row["log"] = log

@@ -62,6 +62,7 @@ def __getattr__(name: str) -> Any:
         records,
         registry,
         reload,
+        results,
         scheduler,
         values,
         watching,
@@ -70,7 +71,7 @@ def __getattr__(name: str) -> Any:
     modules = (
         *(scheduler, agents, executors, containers, registry, raft, questions, clients, hosts, quotas, access),
         *(events, operations, watching, history, ended_jobs, jobs, lane, records),
-        *(http, page, exec_sessions, reload, health, checkpoints),
+        *(http, page, exec_sessions, reload, health, checkpoints, results),
         *(values.tasks, values.commands, values.containers, values.statuses, values.offers),
     )
     root = Message if name == "MESSAGES" else Record

@@ -188,7 +188,8 @@ class EndsAreRemembered(ClusterInvariant):
     def _judge(self, master: Master, task: TaskReport, since_us: int) -> None:
         cluster = master.cluster
         everyone = {
-            framework.framework_id: framework for framework in (*cluster.completed, *cluster.frameworks.values())
+            framework.framework_id: framework
+            for framework in (*cluster.completed.frameworks, *cluster.frameworks.values())
         }
         framework = everyone.get(task.framework_id)
         if framework is None or len(framework.completed) == framework.completed.maxlen:

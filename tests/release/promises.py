@@ -31,7 +31,7 @@ from mesos_actor.apps.daemon import config
 from mesos_actor.features.calls import lane, values
 from mesos_actor.features.calls.shell import arrays, pickling, results, unpickling, wire
 from mesos_actor.features.history import job_rows
-from mesos_actor.features.job_client.shell.output_files import OutputPlan
+from mesos_actor.features.job_client.shell.output_plan import OutputPlan
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.mounts import VolumeHomes
 from mesos_actor.features.jobs.batch.records import Leftover

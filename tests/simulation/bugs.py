@@ -28,8 +28,9 @@ from mesos_actor.actors.agent_parts.workload import EndedTasks, HostedFramework,
 from mesos_actor.actors.composition import recovers
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
-from mesos_actor.actors.leader_state.cluster_state import ClusterState, UnreachableTasks
+from mesos_actor.actors.leader_state.cluster_state import ClusterState
 from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.leader_state.unreachable_tasks import UnreachableTasks
 from mesos_actor.actors.master_parts.frameworks import Frameworks
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.membership import agents as master_agents

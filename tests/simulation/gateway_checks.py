@@ -45,7 +45,7 @@ def check_pages(sim: SimCluster, pages: Sequence[SimPage], within_s: int = 60) -
 
 def _faults(page: SimPage, leader: Master) -> Iterator[str]:
     cluster = leader.cluster
-    for framework in (*cluster.frameworks.values(), *cluster.completed):
+    for framework in (*cluster.frameworks.values(), *cluster.completed.frameworks):
         is_sent = any(word.encode() in page.received for word in (framework.framework_id, framework.info.name))
         if is_sent and not cluster.access.may_see(page.principal, framework.info):
             yield f"page-hides-other-teams: {page.principal} was told of {framework.info.name}"

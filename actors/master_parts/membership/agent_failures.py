@@ -260,7 +260,7 @@ class AgentFailures(TermPart):
             return []
 
         # After a restore, or an upgrade that shuts hosts out, an operator may still have to visit the hosts.
-        if cluster.is_just_restored(ctx.now_us):
+        if cluster.restore.is_recent(ctx.now_us, self.settings):
             return []
         missing = (agent for agent in self._expected if not self.portions.is_under_way(("join", agent.agent_id)))
         return [agent.agent_id for agent in missing if are_neighbours(agent.info.agent_release, releases.THIS)]

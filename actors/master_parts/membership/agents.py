@@ -370,7 +370,7 @@ class Agents(TermPart):
 
     def _register_absent(self, ctx: Context, request: PendingRequest, message: RegisterAgent) -> None:
         """Register a new agent, or one that is not active in this master's tables."""
-        if self.cluster.is_down(message.info):
+        if self.cluster.schedule.is_down(message.info):
             self._shut_down_agent(ctx, request.sender, MACHINE_DOWN, end_tasks=True)
             return
         if not message.agent_id:

@@ -53,10 +53,10 @@ class EarlierEnds(TermPart):
     def on_registration(self, ctx: Context, agent: AgentEntry) -> None:
         """Collect the agent's ends, if this may be its first contact since a restore."""
         cluster = self.cluster
-        may_be_first = cluster.is_restore_held or cluster.is_just_restored(ctx.now_us) or agent.returns
-        if not cluster.backup_us or not may_be_first or agent.agent_id in self._heard:
+        may_be_first = cluster.restore.is_held or cluster.restore.is_recent(ctx.now_us, self.settings) or agent.returns
+        if not cluster.restore.backup_us or not may_be_first or agent.agent_id in self._heard:
             return
-        if not any(map(cluster.is_restored_batch, cluster.frameworks.values())):
+        if not any(map(cluster.restore.is_restored_batch, cluster.frameworks.values())):
             return
 
         cluster.recalling.setdefault(agent.agent_id, ctx.now_us + self.settings.reregister_window_ms * 1_000)
@@ -65,7 +65,7 @@ class EarlierEnds(TermPart):
         # The agent would report an awaited task as dropped, although it remembers the task's end.
         for framework_id, task_id in cluster.awaited.pop(agent.agent_id):
             framework = cluster.frameworks.get(framework_id)
-            if framework is not None and cluster.is_restored_batch(framework):
+            if framework is not None and cluster.restore.is_restored_batch(framework):
                 self._awaited.setdefault(agent.agent_id, []).append((framework, task_id))
             elif framework is not None:
                 cluster.awaited.add(framework.info.principal, framework_id, task_id, agent.agent_id)
@@ -83,7 +83,7 @@ class EarlierEnds(TermPart):
         for report in reports:
             framework = self.cluster.frameworks.get(report.framework_id)
             is_end = report.state in TERMINAL and report.history and not is_sidecar(report.task_id)
-            if is_end and framework is not None and self.cluster.is_restored_batch(framework):
+            if is_end and framework is not None and self.cluster.restore.is_restored_batch(framework):
                 self._untold.setdefault(report.framework_id, []).append(_status_of(report, agent.agent_id, by_us))
                 self._count += 1
 

@@ -61,11 +61,11 @@ def recall(cluster: ClusterState, agent: AgentEntry, tasks: Iterable[TaskReport]
 def _removed(cluster: ClusterState, framework_id: FrameworkId) -> FrameworkEntry | None:
     """The entry of a framework that was removed before this term, built from its registry record. None if the registry
     has forgotten it, or if it is older than the removed frameworks that are shown."""
-    for known in cluster.completed:
+    for known in cluster.completed.frameworks:
         if known.framework_id == framework_id:
             return known
     record = cluster.removed.get(framework_id)
-    if record is None or not cluster.completed.maxlen:
+    if record is None or not cluster.completed.frameworks.maxlen:
         return None
     entry = FrameworkEntry.of(cluster.next_number(), record, cluster.settings.max_completed_tasks_per_framework)
 
@@ -74,11 +74,11 @@ def _removed(cluster: ClusterState, framework_id: FrameworkId) -> FrameworkEntry
         return 0 if known is None else known.since_us
 
     entry.unregistered_us = record.since_us
-    everyone = sorted((*cluster.completed, entry), key=since_us)
-    cluster.completed = deque(everyone, cluster.completed.maxlen)
+    everyone = sorted((*cluster.completed.frameworks, entry), key=since_us)
+    cluster.completed.frameworks = deque(everyone, cluster.completed.frameworks.maxlen)
     for framework in (entry, everyone[0]):  # the oldest may have been evicted
         cluster.changes.note(("framework", framework.framework_id))
-    return entry if everyone[0] is not entry or len(everyone) <= len(cluster.completed) else None
+    return entry if everyone[0] is not entry or len(everyone) <= len(cluster.completed.frameworks) else None
 
 
 def _enter(

@@ -285,7 +285,7 @@ class Hosts(TermPart):
         command = operation.command
         (record,) = committed.records
         assert isinstance(command, SetMaintenance) and isinstance(record, MaintenanceRecord)
-        if record.maintenance != self.cluster.maintenance:
+        if record.maintenance != self.cluster.schedule.maintenance:
             self.use_schedule(ctx, record)
             machines = command.machines or [machine for window in command.windows for machine in window.machines]
             names = ", ".join(machine.hostname or machine.ip for machine in machines) or "(no machines)"

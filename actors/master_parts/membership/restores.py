@@ -45,13 +45,13 @@ class Restores(TermPart):
         self._skipped = record.skipped_frameworks
         self._next_number = record.next_framework
         self.cluster.finished_release = record.release
-        self.cluster.backup_us = record.backup_us
-        self.cluster.is_restore_held = record.is_restore_held
-        self.cluster.restored_below = max((first for first, _ in record.skipped_frameworks), default=0)
+        self.cluster.restore.backup_us = record.backup_us
+        self.cluster.restore.is_held = record.is_restore_held
+        self.cluster.restore.restored_below = max((first for first, _ in record.skipped_frameworks), default=0)
 
     @recovers(MemberRecord)
     def member_recovered(self, _ctx: Context, record: MemberRecord) -> None:
-        self.cluster.founded_us = min(self.cluster.founded_us or record.since_us, record.since_us)
+        self.cluster.restore.founded_us = min(self.cluster.restore.founded_us or record.since_us, record.since_us)
 
     def keep_orphans(self, ctx: Context, message: RegisterAgent) -> None:
         """Enter the agent's frameworks that a restore has lost."""
@@ -108,7 +108,7 @@ class Restores(TermPart):
         if not self._skipped:
             return False
         job = self.cluster.frameworks[task.framework_id]
-        return task.launched_us < self.cluster.founded_us or self.cluster.is_held_by_restore(job)
+        return task.launched_us < self.cluster.restore.founded_us or self.cluster.restore.holds(job)
 
     def report_tasks(self, ctx: Context, tasks: Iterable[TaskEntry]) -> None:
         """Tell connected jobs of those `tasks` that have run since before the restore."""
@@ -122,7 +122,7 @@ class Restores(TermPart):
 
             status = known(task, ctx.now_us)
             if task.state in TERMINAL:
-                if not self.cluster.is_restored_batch(job):
+                if not self.cluster.restore.is_restored_batch(job):
                     continue
                 # The agent repeats the end until it is acknowledged. The batch must have adopted the task by then.
                 status = status_of(task, TaskState.STAGING, Reason.RECONCILIATION, "", ctx.now_us)

@@ -18,7 +18,6 @@ from __future__ import annotations
 import contextlib
 import filecmp
 import os
-import re
 import shutil
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
@@ -32,6 +31,14 @@ import msgspec
 from mesos_actor.features.job_client.shell.copying import copy_files, copy_out
 from mesos_actor.features.job_client.shell.deliveries import Deliveries
 from mesos_actor.features.job_client.shell.kept_files import find_removals, report_fetched
+from mesos_actor.features.job_client.shell.output_plan import (
+    MAX_LABEL_ITEMS_BYTES,
+    Items,
+    OutputPlan,
+    make_plan,
+    plan_of,
+    read_task_id,
+)
 from mesos_actor.features.job_client.shell.partial_copies import (
     PREFIX,
     check_name,
@@ -42,15 +49,12 @@ from mesos_actor.features.job_client.shell.partial_copies import (
 from mesos_actor.features.jobs.batch.attempts import may_have_written
 from mesos_actor.features.jobs.batch.order import PART_FINISHED
 from mesos_actor.features.jobs.batch.output_names import (
-    DISCARD,
     MAX_NAME_BYTES,
     earlier_name,
     file_name,
     locate,
     name_values,
     output_files,
-    pattern_error,
-    split_pattern,
 )
 from mesos_actor.features.jobs.batch.scheduler import with_changes
 from mesos_actor.features.jobs.batch.state import BatchState
@@ -59,7 +63,6 @@ from mesos_actor.features.jobs.report.origin import rerun_command
 from mesos_actor.features.jobs.shell.lookup import read_log
 from mesos_actor.features.jobs.shell.tasks import JobTarget, read_hosts, tasks_of_attempt
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
-from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, instance_of, is_over
 from mesos_actor.protocol.direct_output import MAX_NOTE_BYTES, parse_note
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
@@ -69,7 +72,7 @@ from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.protocol.messages.values import DirectOutput
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.runtime.agent_client import ResultLost, SandboxClient
-from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.direct_output import is_output_of
 from mesos_actor.runtime.fan_out import TASKS_AT_ONCE, await_turn
 from mesos_actor.runtime.progress import tell
@@ -83,42 +86,7 @@ if TYPE_CHECKING:
 BATCH_FILE = "batch"
 """The file in a marker that holds the batch's id and, in a second line, the items that are too many for a label. Tasks
 copy its mode, which is that of the submitter's new files."""
-_MARKER = re.compile(re.escape(PREFIX) + "[0-9a-z-]{1,64}")
-"""No fetched folder has such a name, so a task cannot deliver the marker that its job's label names."""
-MAX_LABEL_ITEMS_BYTES = 4_096
 FORGOTTEN = "its task has finished, but the cluster no longer has that task or its files, as after a restore"
-
-Items = dict[str, tuple[str, ...]]
-
-
-class GroupOutput(NamedTuple):
-    """The patterns of a group's standard output and error."""
-
-    stdout: str
-    stderr: str
-    sure_instances: int
-    """How many instances have surely run if the batch has finished."""
-
-
-class OutputPlan(msgspec.Struct, frozen=True):
-    """Which files a batch writes."""
-
-    marker: str
-    groups: dict[str, GroupOutput]
-    fetched: dict[str, list[tuple[str, str]]] = {}
-    """Group -> its `TaskSpec.fetched_files`."""
-    items: Items | None = {}
-    """Of the groups whose patterns need them; None if only the markers have them."""
-
-    def patterns(self) -> set[str]:
-        """Return the patterns of all files on the submitting host."""
-        targets = {target for pairs in self.fetched.values() for _, target in pairs}
-        streams = {pattern for group in self.groups.values() for pattern in (group.stdout, group.stderr)}
-        return (targets | streams) - {"", DISCARD}
-
-    def directories(self) -> list[Path]:
-        """Return the directories that get a marker."""
-        return sorted({Path(split_pattern(pattern)[0]) for pattern in self.patterns()})
 
 
 class AttemptOutput(NamedTuple):
@@ -196,31 +164,10 @@ def _may_overlap(targets: Collection[Path]) -> bool:
     return any(later.startswith(earlier) for earlier, later in pairwise(names))
 
 
-def _make_plan(spec: BatchSpec) -> OutputPlan:
-    dependencies = (*spec.after, *(text for group in spec.task for text in group.after))
-    waits_for_failure = any(text.endswith(":failed") for text in dependencies)
-
-    groups = {}
-    fetched = {}
-    items = {}
-    for group in spec.task:
-        if not group.output_patterns():
-            continue
-        may_be_skipped = waits_for_failure and (spec.after or group.after)
-        sure_instances = 0 if may_be_skipped else len(group.chosen())
-        groups[group.name] = GroupOutput(group.stdout, group.stderr, sure_instances)
-
-        if group.output_files:
-            fetched[group.name] = group.fetched_files()
-        if PLACEHOLDER.search(str((group.stdout, group.stderr, group.fetched_files()))):
-            items[group.name] = group.each
-    return OutputPlan(f"{PREFIX}{new_id()}", groups, fetched, items)
-
-
 def submit_batch(spec: BatchSpec, submission: Submission, send: Callable[[Submission], str]) -> str:
     """Submit a batch that names output files, and return its id. Prepares their directories, and says how the files get
     there. Raises InvalidInput, Unavailable, and MesosActorError if a directory cannot be written."""
-    plan = _make_plan(spec)
+    plan = make_plan(spec)
     items_line = b""
     encoded_items = msgspec.json.encode(plan.items)
     if len(encoded_items) > MAX_LABEL_ITEMS_BYTES:
@@ -270,7 +217,7 @@ def _first_of(texts: Sequence[str]) -> str:
 async def _claim_markers(client: Client, batch: JobRow) -> None:
     """Write the batch's id into the markers of a `submit` that never learnt it. Anybody can copy a label, so the batch
     must be this user's."""
-    plan = _plan_of(batch)
+    plan = plan_of(batch)
     for marker in (directory / plan.marker for directory in plan.directories()):
         if _receipts(marker, "") is not None and (await client.query("access"))[0]["asker"] == batch["principal"]:
             with _writing(), (marker / BATCH_FILE).open("r+b") as file:
@@ -293,7 +240,7 @@ class _BatchFiles:
     def __init__(self, batch: JobRow, output_dir: Path | None) -> None:
         self.batch = batch
         self.output_dir = output_dir
-        self.plan = _plan_of(batch)
+        self.plan = plan_of(batch)
         self.items = _items_of(self.plan, batch["framework_id"])
         #: For each directory; None unless this user has submitted the batch for that directory, and its marker exists.
         self.receipts = {
@@ -702,7 +649,7 @@ def _forgotten_parts(
 
     parts: list[AttemptOutput] = []
     for task_id in successes:
-        place = _read_task_id(plan, task_id)
+        place = read_task_id(plan, task_id)
         if place is None or instance_of(task_id) in known:
             continue
         end = {"state": TaskState.FINISHED, "updated_us": batch.get("since_us", 0)}
@@ -741,19 +688,6 @@ async def _is_lost(client: Client, part: AttemptOutput) -> bool:
     except NotFound as error:
         return isinstance(error, ResultLost)
     return False
-
-
-def _plan_of(batch: JobRow) -> OutputPlan:
-    """Raises InvalidInput for a label that `submit` has not written."""
-    with contextlib.suppress(msgspec.DecodeError, RecursionError):
-        plan = msgspec.json.decode(batch["labels"][OUTPUT_LABEL], type=OutputPlan)
-        patterns = plan.patterns() | {f"/{source}" for pairs in plan.fetched.values() for source, _ in pairs}
-        are_valid = all(pattern.startswith("/") and not pattern_error(pattern, 1) for pattern in patterns)
-        if are_valid and _MARKER.fullmatch(plan.marker):
-            return plan
-    raise InvalidInput(
-        f"job {id_number(batch['framework_id'])}: its label {OUTPUT_LABEL} is malformed; see: mesos-actor logs"
-    )
 
 
 async def _tasks_of(client: Client, batch: JobRow) -> list[TaskRow]:
@@ -807,7 +741,7 @@ def _parts_of(plan: OutputPlan, items: Items, batch: JobRow, tasks: list[TaskRow
     found: list[tuple[int, AttemptOutput]] = []
     seen: dict[str, set[int]] = {group: set() for group in plan.groups}
     for task in tasks:
-        place = _read_task_id(plan, task["task_id"])
+        place = read_task_id(plan, task["task_id"])
         if place is None:
             continue
 
@@ -819,21 +753,6 @@ def _parts_of(plan: OutputPlan, items: Items, batch: JobRow, tasks: list[TaskRow
 
     unknown = sum(max(0, plan.groups[group].sure_instances - len(indexes)) for group, indexes in seen.items())
     return [part for _, part in sorted(found, key=lambda item: item[0])], unknown
-
-
-class _TaskPlace(NamedTuple):
-    group: str
-    instance: int
-    attempt: int
-
-
-def _read_task_id(plan: OutputPlan, task_id: str) -> _TaskPlace | None:
-    """Read `GROUP.INDEX.ATTEMPT`, or the first attempt's `GROUP.INDEX`. None for a task that has no output files."""
-    for complete_id in (task_id, f"{task_id}.0"):
-        group, *numbers = complete_id.rsplit(".", 2)
-        if group in plan.groups and len(numbers) == 2 and all(map(str.isdecimal, numbers)):
-            return _TaskPlace(group, int(numbers[0]), int(numbers[1]))
-    return None
 
 
 def _task_parts(plan: OutputPlan, task: LocatedTask, values: Mapping[str, str]) -> Iterator[AttemptOutput]:

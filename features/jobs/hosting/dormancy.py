@@ -110,7 +110,7 @@ class DormantJobs:
 
     def _is_unmet(self, ctx: Context, framework: FrameworkEntry, wait: JobWait) -> bool:
         """Whether its time is still to come, its hold is the same, and all that it awaits exists for its owner."""
-        if wait.is_held_by_restore != self._cluster.is_held_by_restore(framework):
+        if wait.is_held_by_restore != self._cluster.restore.holds(framework):
             return False
         if 0 < wait.until_us <= ctx.now_us + ctx.wall_clock().ahead_us:
             return False

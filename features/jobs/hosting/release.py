@@ -34,8 +34,8 @@ class RestoreRelease:
 
     @after_commit(EndRestoreHold)
     def hold_ended(self, ctx: Context, operation: Operation, _committed: Committed) -> None:
-        held = list(filter(self._cluster.is_held_by_restore, self._cluster.frameworks.values()))
-        self._cluster.is_restore_held = False
+        held = list(filter(self._cluster.restore.holds, self._cluster.frameworks.values()))
+        self._cluster.restore.is_held = False
         self._cluster.changes.note(("master",))
         for framework in held:
             self._restart_scheduler(ctx, framework)

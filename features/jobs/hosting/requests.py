@@ -231,8 +231,8 @@ class Jobs:
                 ctx, sender, message, "unavailable", f"Job {id_number(framework_id)} is being written; ask again"
             )
         else:
-            restored_us = self.cluster.founded_us if self.cluster.is_restored(framework) else 0
-            restore = Restore(restored_us, self.cluster.is_held_by_restore(framework))
+            restored_us = self.cluster.restore.founded_us if self.cluster.restore.is_restored(framework) else 0
+            restore = Restore(restored_us, self.cluster.restore.holds(framework))
             page = msgspec.msgpack.encode(_page(framework.job, message.index, restore, framework.info.principal))
             ctx.send(sender, OperationResult(message.operation_id, ok=True, data=page))
 

@@ -7,14 +7,8 @@ from functools import partial
 
 from mesos_actor.features.results.workdirs import WORKDIRS
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId
-from mesos_actor.protocol.messages.containers import (
-    ArchiveAnswer,
-    AskArchive,
-    FileData,
-    ReadWorkdir,
-    ResultsSaved,
-    SendWorkdir,
-)
+from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.results import ArchiveAnswer, AskArchive, ReadWorkdir, ResultsSaved, SendWorkdir
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 

@@ -21,7 +21,7 @@ from mesos_actor.protocol.fetching import SILENT_S, Progress
 from mesos_actor.protocol.flow import PIECE_BYTES, STORE_WINDOW_BYTES, Download, Flow
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, local
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ReadWorkdir, WorkdirPiece
+from mesos_actor.protocol.messages.results import ReadWorkdir, WorkdirPiece
 from mesos_actor.protocol.messages.values.commands import WORKDIR_SCHEME, Uri
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send

@@ -21,14 +21,11 @@ from mesos_actor.features.results.shell.store import ResultStore
 from mesos_actor.features.results.workdirs import GONE
 from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
-    NOT_SAVED,
+from mesos_actor.protocol.messages.containers import NOT_SAVED, FileData, FileList, ReadFile
+from mesos_actor.protocol.messages.results import (
     ArchiveAnswer,
     AskArchive,
     CollectWorkdirs,
-    FileData,
-    FileList,
-    ReadFile,
     ReadWorkdir,
     ResultsSaved,
     SaveResults,

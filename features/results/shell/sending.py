@@ -11,8 +11,8 @@ from typing import IO, Protocol
 from mesos_actor.features.results.workdirs import GONE, INCOMPLETE
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES, STORE_WINDOW_BYTES
-from mesos_actor.protocol.messages.containers import SendWorkdir
 from mesos_actor.protocol.messages.questions import OperationResult
+from mesos_actor.protocol.messages.results import SendWorkdir
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 from mesos_actor.runtime.client import Client, new_id, refusal_error
 from mesos_actor.runtime.connection import Connection

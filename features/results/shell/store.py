@@ -19,17 +19,8 @@ from mesos_actor.features.results.upload import normalize
 from mesos_actor.features.results.workdirs import INCOMPLETE, WORKDIRS
 from mesos_actor.protocol.flow import PIECE_BYTES
 from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
-from mesos_actor.protocol.messages.containers import (
-    STREAMS,
-    CollectWorkdirs,
-    FileData,
-    FileList,
-    ListFiles,
-    ReadFile,
-    ReadWorkdir,
-    ResultPiece,
-    SendWorkdir,
-)
+from mesos_actor.protocol.messages.containers import STREAMS, FileData, FileList, ListFiles, ReadFile
+from mesos_actor.protocol.messages.results import CollectWorkdirs, ReadWorkdir, ResultPiece, SendWorkdir
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.shared_reads import with_others
 from mesos_actor.protocol.validation.workdirs import WorkdirName

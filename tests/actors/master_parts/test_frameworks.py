@@ -407,7 +407,7 @@ def test_only_so_many_removed_frameworks_are_remembered_with_their_tasks() -> No
         framework = world.framework(name)
         world.deliver(f"peer:{name}/framework", Teardown(framework))
 
-    assert [entry.info.name for entry in world.master.cluster.completed] == ["g"]
+    assert [entry.info.name for entry in world.master.cluster.completed.frameworks] == ["g"]
     assert [row["state"] for row in world.ask("frameworks")] == ["removed", "removed"]
 
 

@@ -180,7 +180,7 @@ def test_tasks_of_frameworks_that_were_removed_are_found_under_their_names() -> 
     tasks = tuple(ended(world, framework, f"t{n}") for n, framework in enumerate((*frameworks, FrameworkId("never"))))
     world.deliver("tcp://a:1/agent", RecalledTasks(agent_id, tasks))
 
-    assert [entry.info.name for entry in world.master.cluster.completed] == ["middle", "new"]
+    assert [entry.info.name for entry in world.master.cluster.completed.frameworks] == ["middle", "new"]
     assert [row["task_id"] for row in world.ask("tasks")] == ["t1", "t2"]
 
 

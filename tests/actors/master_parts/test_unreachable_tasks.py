@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.leader_state import cluster_state as module
-from mesos_actor.actors.leader_state.cluster_state import UnreachableTasks
+from mesos_actor.actors.leader_state import unreachable_tasks as module
+from mesos_actor.actors.leader_state.unreachable_tasks import UnreachableTasks
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Principal, TaskId
 
 ANN, BOB = Principal("ann"), Principal("bob")

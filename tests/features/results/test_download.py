@@ -16,7 +16,7 @@ from mesos_actor.isolation.pipeline import fetch_context
 from mesos_actor.isolation.pipeline.helper_process import FetchError
 from mesos_actor.protocol.flow import PIECE_BYTES
 from mesos_actor.protocol.ids import Address, FrameworkId
-from mesos_actor.protocol.messages.containers import ReadWorkdir, WorkdirPiece
+from mesos_actor.protocol.messages.results import ReadWorkdir, WorkdirPiece
 from mesos_actor.protocol.messages.values.commands import WORKDIR_SCHEME, Uri
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet

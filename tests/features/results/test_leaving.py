@@ -16,7 +16,8 @@ from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess, Invit
 from mesos_actor.protocol.messages.agents import Vacate, Vacated
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import MarkAgentGone
-from mesos_actor.protocol.messages.containers import NOT_SAVED, FileData, ReadFile, ResultsSaved, SaveResults
+from mesos_actor.protocol.messages.containers import NOT_SAVED, FileData, ReadFile
+from mesos_actor.protocol.messages.results import ResultsSaved, SaveResults
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.world.plan import SeededPlan

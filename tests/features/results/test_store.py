@@ -10,7 +10,8 @@ import pytest
 
 from mesos_actor.features.results.shell.store import FULL, TEAM_FULL, ResultStore
 from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
-from mesos_actor.protocol.messages.containers import FileData, ReadFile, ResultPiece
+from mesos_actor.protocol.messages.containers import FileData, ReadFile
+from mesos_actor.protocol.messages.results import ResultPiece
 from mesos_actor.protocol.messages.values import FrameworkInfo
 
 JOB = FrameworkId("job")

@@ -14,15 +14,9 @@ from mesos_actor.protocol.flow import PIECE_BYTES
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, Role, local
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
-    NOT_SAVED,
-    FileData,
-    ReadFile,
-    ReadWorkdir,
-    SendWorkdir,
-    WorkdirPiece,
-)
+from mesos_actor.protocol.messages.containers import NOT_SAVED, FileData, ReadFile
 from mesos_actor.protocol.messages.jobs import JobKind
+from mesos_actor.protocol.messages.results import ReadWorkdir, SendWorkdir, WorkdirPiece
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.validation.workdirs import WorkdirName

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from mesos_actor import Framework, Resources
-from mesos_actor.actors.leader_state import cluster_state
+from mesos_actor.actors.leader_state import preferences
 from mesos_actor.actors.scheduling.preemption.elastic_victims import ElasticPlanner, ElasticTasks
 from mesos_actor.actors.sharing.host_facts import MasterFacts
 from mesos_actor.protocol.ids import Role
@@ -522,7 +522,7 @@ def test_any_mix_of_endless_work_comes_to_rest(seed: int) -> None:
 @pytest.mark.parametrize(
     ("scenario", "owner", "name", "result"),
     [
-        (test_nothing_else_is_killed_for_fairness, cluster_state, "min_tasks_of", 0),
+        (test_nothing_else_is_killed_for_fairness, preferences, "min_tasks_of", 0),
         (test_nothing_else_is_killed_for_fairness, ElasticTasks, "has_min_age", True),
         (test_a_service_yields_down_to_its_present_minimum_and_grows_again, MasterFacts, "unyielding_tasks", ()),
         (test_no_task_is_preempted_for_its_own_user_or_a_larger_share, ElasticPlanner, "_is_richer", True),

@@ -365,7 +365,7 @@ def test_a_team_pushes_out_only_its_own_events_and_ended_frameworks() -> None:
     sim = teams()
     task = task_of(sim, "ads")
     assert ask(sim, "alice", Teardown(task.framework_id, ID)).ok
-    sim.leader.cluster.completed = deque(sim.leader.cluster.completed, 3)
+    sim.leader.cluster.completed.frameworks = deque(sim.leader.cluster.completed.frameworks, 3)
     spec = {"role": "lab", "command": ["true"], "instances": 0}
     jobs = [submit(sim, "service", spec | {"name": name}, "intruder") for name in "abcd"]
     for job in jobs:

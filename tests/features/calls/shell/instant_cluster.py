@@ -24,7 +24,7 @@ from mesos_actor.protocol.ids import (
     UpdateId,
 )
 from mesos_actor.protocol.messages.clients import Query, QueryResult
-from mesos_actor.protocol.messages.containers import SendWorkdir
+from mesos_actor.protocol.messages.results import SendWorkdir
 from mesos_actor.protocol.messages.scheduler import (
     Accept,
     Offers,

@@ -89,7 +89,7 @@ def test_no_timeout_measures_the_backlog(monkeypatch: pytest.MonkeyPatch, last_s
     assert {outcome(sim, job) for job in jobs} == {"finished"}
     assert not sent[StopSchedulers] and not sent[Rescind]
     assert launches[LaunchContainer] == 10
-    assert not any(job.scheduler_problem for job in sim.leader.cluster.completed)
+    assert not any(job.scheduler_problem for job in sim.leader.cluster.completed.frameworks)
     assert rows(sim, "problems") == []
 
 

@@ -7,7 +7,7 @@ and a unit test needs neither. Pure: this folder imports `protocol` only.
 What happens to one task:
 
     master                      framework                 agent
-    scheduling ── Offer ──────▶ Framework.on_offers
+    master_parts/offers ──────▶ Framework.on_offers
     master_parts/launches ◀──── Accept
                   ── RunTasks ──────────────────────────▶ agent_parts/tasks ─▶ containerizer
     master_parts/tasks ◀── Update ─────────────────────── agent_parts/status_updates
@@ -15,7 +15,4 @@ What happens to one task:
                   ◀─ Acknowledge ─ ─ AcknowledgeUpdate ─▶ agent_parts/status_updates
 
 Read `actor`, then `master`, `agent` and `framework`, each with the folder of its parts.
-
-The master's folders stand on each other in this order: `scheduling`, `leader_state`, `access`, `inspection`,
-`problems`, `master_parts`, `sharing`. Above them all, `leader_term` puts the parts together.
 """

@@ -72,6 +72,7 @@ from mesos_actor.actors.agent_parts.image_lookups import ImageLookups
 from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.leaving.departure import Departure
 from mesos_actor.actors.agent_parts.leaving.shutdown import Shutdown
+from mesos_actor.actors.agent_parts.oversubscription import Oversubscription
 from mesos_actor.actors.agent_parts.recovery import RECOVER_TIMER, Recovery
 from mesos_actor.actors.agent_parts.registration import IDENTITY_KEY, Registration
 from mesos_actor.actors.agent_parts.samples import Samples
@@ -86,7 +87,6 @@ from mesos_actor.actors.composition import Composition, Extensions, on_event, ti
 from mesos_actor.actors.conditions import Conditions
 from mesos_actor.actors.live_settings import apply_settings
 from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.actors.sharing.oversubscription import Oversubscription
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, address
 from mesos_actor.protocol.job_keys import LIMITED_PRINCIPAL
 from mesos_actor.protocol.known_masters import KnownMasters

@@ -1,7 +1,8 @@
 """The master: offers the agents' resources to frameworks, and passes on their launches and their tasks' updates.
 
 A cluster has one or several masters, and one of them leads. This file only follows who that is. All else is done by a
-`LeaderTerm` (leader_term.py), which is made anew for each term, so that nothing of an earlier term can linger.
+`LeaderTerm` (master_parts/leader_term.py), which is made anew for each term, so that nothing of an earlier term can
+linger.
 
 What it owns
 
@@ -40,7 +41,8 @@ No task stops. The next leader, or this master after its restart, loads the regi
 Each agent registers again and lists its tasks, and only then are its resources offered. An agent that stays away is
 marked unreachable. Frameworks subscribe again, drop their offers, and reconcile to learn which launches have arrived.
 Agents repeat the updates that were not acknowledged. Losing an election takes the same path, so a crash needs no other.
-If the leader's own code fails again and again on one job, the next term leaves that job out (leader_state/failures.py).
+If the leader's own code fails again and again on one job, the next term leaves that job out
+(master_parts/state/failures.py).
 """
 
 from __future__ import annotations
@@ -52,19 +54,19 @@ from functools import cache
 from itertools import islice
 from typing import Any
 
-from mesos_actor.actors.access.auditor import AuditRelay
 from mesos_actor.actors.actor import SECOND_US, Actor, Context, handles
 from mesos_actor.actors.composition import Composition, marked
-from mesos_actor.actors.leader_state.change_log import ChangeLog
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
-from mesos_actor.actors.leader_state.failures import find_job
-from mesos_actor.actors.leader_state.master_process import MasterProcess
-from mesos_actor.actors.leader_state.offer_table import OfferTable
-from mesos_actor.actors.leader_state.registry_client import REGISTRY
-from mesos_actor.actors.leader_state.term_tables import Replies, TermFacts, TermTables
-from mesos_actor.actors.leader_term import PARTS, LeaderTerm
 from mesos_actor.actors.live_settings import apply_settings
-from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.access.auditor import AuditRelay
+from mesos_actor.actors.master_parts.leader_term import PARTS, LeaderTerm
+from mesos_actor.actors.master_parts.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.state.change_log import ChangeLog
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.failures import find_job
+from mesos_actor.actors.master_parts.state.master_process import MasterProcess
+from mesos_actor.actors.master_parts.state.offer_table import OfferTable
+from mesos_actor.actors.master_parts.state.registry_client import REGISTRY
+from mesos_actor.actors.master_parts.state.term_tables import Replies, TermFacts, TermTables
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import Address, MasterId, Node, Term, address

@@ -1,8 +1,9 @@
 """An agent's checkpoint folders: holds a launch until its folder is complete, and carries out the leader's steps.
 
-leader_state/checkpoint_rules.py has the rules. A folder lies among the volumes, and a container gets it like a volume.
-So no clean-up of sandboxes can take it. A directory is recorded as scratch before it is made, and as a part only when
-it is on disk. Held launches and copies are only in memory: a restarted agent drops the tasks, and deletes the scratch.
+master_parts/state/checkpoint_rules.py has the rules. A folder lies among the volumes, and a container gets it like a
+volume. So no clean-up of sandboxes can take it. A directory is recorded as scratch before it is made, and as a part
+only when it is on disk. Held launches and copies are only in memory: a restarted agent drops the tasks, and deletes the
+scratch.
 """
 
 from __future__ import annotations

@@ -466,7 +466,7 @@ class Workload:
         self.containers: dict[ContainerId, TaskRun | Executor] = {}
         #: The executors whose resize is scheduled because a task has ended.
         self.shrinking: dict[ContainerId, Executor] = {}
-        #: What the agent can lend to revocable tasks (sharing/oversubscription.py).
+        #: What the agent can lend to revocable tasks (oversubscription.py).
         self.revocable = Resources()
         #: Runs with an active `max_completion_ms` timer, by run id.
         self.limited: dict[ContainerId, TaskRun] = {}

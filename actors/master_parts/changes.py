@@ -13,15 +13,15 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.visibility import for_client
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.conditions import Conditions
-from mesos_actor.actors.inspection.queries import agent_state
-from mesos_actor.actors.leader_state.change_log import Changed
-from mesos_actor.actors.leader_state.entries import TaskEntry
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.access.visibility import for_client
+from mesos_actor.actors.master_parts.inspection.queries import agent_state
 from mesos_actor.actors.master_parts.operators import Operators
+from mesos_actor.actors.master_parts.state.change_log import Changed
+from mesos_actor.actors.master_parts.state.entries import TaskEntry
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Role
 from mesos_actor.protocol.messages.operations import ResourceState
 from mesos_actor.protocol.messages.scheduler import Refused

@@ -1,6 +1,6 @@
 """The leader's part in checkpoints: finds them, and has the agents copy them for a launch or out of a drained host.
 
-leader_state/checkpoint_rules.py has the rules. The files go from agent to agent, like those of volumes. Everything here
+state/checkpoint_rules.py has the rules. The files go from agent to agent, like those of volumes. Everything here
 follows from the agents' reports, so a new leader begins unfinished copies anew.
 """
 
@@ -15,11 +15,17 @@ import msgspec
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.inspection.queries import Candidate, View
-from mesos_actor.actors.leader_state.checkpoint_rules import Holding, choose_sources, find_missing, may_inherit, newest
-from mesos_actor.actors.leader_state.entries import AgentEntry
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
-from mesos_actor.actors.problems.checkpoints import lacks_host_for_checkpoints
+from mesos_actor.actors.master_parts.inspection.queries import Candidate, View
+from mesos_actor.actors.master_parts.problems.checkpoints import lacks_host_for_checkpoints
+from mesos_actor.actors.master_parts.state.checkpoint_rules import (
+    Holding,
+    choose_sources,
+    find_missing,
+    may_inherit,
+    newest,
+)
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId, id_number
 from mesos_actor.protocol.messages.checkpoints import (

@@ -11,19 +11,19 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.principal_limits import items_error
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
-from mesos_actor.actors.leader_state.entries import FrameworkEntry
-from mesos_actor.actors.leader_state.failures import suspended_record
-from mesos_actor.actors.leader_state.registry_client import Operation, PendingRequest, RegistryClient, request_of
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.access.principal_limits import items_error
 from mesos_actor.actors.master_parts.membership.restores import Restores
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.operators import Operators
 from mesos_actor.actors.master_parts.portions import TIMED_OUT, PortionedWork, Portions
 from mesos_actor.actors.master_parts.reconciliation import Reconciling
 from mesos_actor.actors.master_parts.sessions import Sessions
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
+from mesos_actor.actors.master_parts.state.failures import suspended_record
+from mesos_actor.actors.master_parts.state.registry_client import Operation, PendingRequest, RegistryClient, request_of
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.access import DEFAULT_ROLE, names_no_role, own_role
 from mesos_actor.protocol.ids import Address, FrameworkId, Node, Principal, Role, node_of
 from mesos_actor.protocol.messages.agents import ShutdownFramework

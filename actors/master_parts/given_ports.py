@@ -21,15 +21,15 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, on_event, recovers, timer
 from mesos_actor.actors.endpoint_list import Endpoint
-from mesos_actor.actors.inspection import endpoints
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.access.visibility import Viewer
+from mesos_actor.actors.master_parts.inspection import endpoints
 from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.master_parts.state.registry_client import Operation, RegistryClient
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.actors.task_ports import port_owner
 from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId
 from mesos_actor.protocol.messages.agents import AskEndpoints, AskKnownPorts, KnownPorts, ServiceEndpoints

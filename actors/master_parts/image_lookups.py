@@ -14,9 +14,9 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
-from mesos_actor.actors.scheduling import Request
+from mesos_actor.actors.master_parts.scheduling import Request
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.access import AGENT_USER
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, Role

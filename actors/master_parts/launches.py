@@ -17,17 +17,17 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.job_keys import JobKeys
 from mesos_actor.actors.actor import Context, Send, handles
-from mesos_actor.actors.leader_state.entries import AgentEntry, ExecutorEntry, FrameworkEntry, Refusal, TaskEntry
-from mesos_actor.actors.leader_state.offer_table import offers_error
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
-from mesos_actor.actors.leader_state.time_limits import HostLimits
+from mesos_actor.actors.master_parts.access.job_keys import JobKeys
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.reconciliation import known
 from mesos_actor.actors.master_parts.resource_operations import ResourceOperations, shared_volumes_error
+from mesos_actor.actors.master_parts.scheduling import Allocation
 from mesos_actor.actors.master_parts.sessions import PartialLaunch, Sessions
-from mesos_actor.actors.scheduling import Allocation
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, ExecutorEntry, FrameworkEntry, Refusal, TaskEntry
+from mesos_actor.actors.master_parts.state.offer_table import offers_error
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.state.time_limits import HostLimits
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.access import command_of
 from mesos_actor.protocol.arrays import indexes_in, instance, queued_ids

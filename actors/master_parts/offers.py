@@ -12,16 +12,16 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.principal_limits import PrincipalLimits, reserve_demand_room
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.actors.constraints import parse_constraint
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TimeVerdict
-from mesos_actor.actors.leader_state.offer_table import Outstanding
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
-from mesos_actor.actors.leader_state.time_limits import POSTPONED, earlier_verdicts, limited_demands
+from mesos_actor.actors.master_parts.access.principal_limits import PrincipalLimits, reserve_demand_room
+from mesos_actor.actors.master_parts.scheduling import Allocation
 from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.scheduling import Allocation
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TimeVerdict
+from mesos_actor.actors.master_parts.state.offer_table import Outstanding
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.state.time_limits import POSTPONED, earlier_verdicts, limited_demands
 from mesos_actor.actors.task_ports import port_owner
 from mesos_actor.protocol.access import own_role
 from mesos_actor.protocol.errors import InvalidInput

@@ -6,22 +6,22 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.authorizer import is_control, is_open_to_leaver, is_read
-from mesos_actor.actors.access.principal_limits import frameworks_of_team
-from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit, recovers, register
 from mesos_actor.actors.conditions import Conditions
-from mesos_actor.actors.inspection import queries
-from mesos_actor.actors.inspection.forecast_queries import ForecastQueries
-from mesos_actor.actors.inspection.held_queries import HeldQueries
-from mesos_actor.actors.inspection.supply import HostSupply
-from mesos_actor.actors.leader_state.entries import FrameworkEntry
-from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.access.authorizer import is_control, is_open_to_leaver, is_read
+from mesos_actor.actors.master_parts.access.principal_limits import frameworks_of_team
+from mesos_actor.actors.master_parts.access.visibility import Viewer
+from mesos_actor.actors.master_parts.inspection import queries
+from mesos_actor.actors.master_parts.inspection.forecast_queries import ForecastQueries
+from mesos_actor.actors.master_parts.inspection.held_queries import HeldQueries
+from mesos_actor.actors.master_parts.inspection.supply import HostSupply
 from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
 from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.problems import explanations
+from mesos_actor.actors.master_parts.problems import explanations
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
+from mesos_actor.actors.master_parts.state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, id_number
 from mesos_actor.protocol.messages.clients import Instruct, Query, QueryResult, SetRoleWeight
 from mesos_actor.protocol.messages.containers import ReportCondition

@@ -11,7 +11,7 @@ from typing import Any, Literal, TypeVar
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Node
 
 R = TypeVar("R")

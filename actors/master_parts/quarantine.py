@@ -14,8 +14,9 @@ from itertools import islice
 
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.leader_state.suspects import (
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.state.suspects import (
     MAX_STREAK,
     Blame,
     QuickFailure,
@@ -25,8 +26,7 @@ from mesos_actor.actors.leader_state.suspects import (
     successes,
     worked,
 )
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
-from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.ids import AgentId, FrameworkId
 from mesos_actor.protocol.messages.values import Condition
 

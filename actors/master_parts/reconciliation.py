@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.actors.task_history import EVICTIONS
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, Principal, TaskId, UpdateId

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, users_of
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
 from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, users_of
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.actors.reservations.ledger import MAX_MOVES, Ledger, Pending, remembered
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.errors import InvalidInput

@@ -12,11 +12,11 @@ import msgspec
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.leader_state.cluster_state import MAX_MAILED_STATUSES
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
 from mesos_actor.actors.master_parts.portions import PortionedWork
 from mesos_actor.actors.master_parts.reconciliation import MAX_QUESTIONS
+from mesos_actor.actors.master_parts.state.cluster_state import MAX_MAILED_STATUSES
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.decoded_size import decoded_bytes
 from mesos_actor.protocol.ids import Address, FrameworkId, actor_of
 from mesos_actor.protocol.messages.agents import Ping

@@ -5,13 +5,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry, update_bytes
-from mesos_actor.actors.leader_state.event_journal import UNFINISHED
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.quarantine import Quarantine
 from mesos_actor.actors.master_parts.reconciliation import is_end_awaited
 from mesos_actor.actors.master_parts.sessions import Sessions
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry, update_bytes
+from mesos_actor.actors.master_parts.state.event_journal import UNFINISHED
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.actors.task_history import MAX_TEXT, brief, complete, covers_update, note
 from mesos_actor.protocol import arrays
 from mesos_actor.protocol.ids import AgentId, TaskId, UpdateId

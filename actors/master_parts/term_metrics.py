@@ -8,8 +8,8 @@ from heapq import nlargest, nsmallest
 from typing import Protocol, runtime_checkable
 
 from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.leader_state.registry_client import RegistryClient
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.state.registry_client import RegistryClient
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.actors.metrics.mesos_names import MESSAGE_METRICS, RELAY_METRICS
 from mesos_actor.actors.metrics.series import Histogram, Metrics, series
 from mesos_actor.protocol.ids import Address, FrameworkId

@@ -1,5 +1,5 @@
 """The leader's part in moving volumes: checks the order, stops the users, and takes both agents through the phases of
-leader_state/move_rules.py. The files go from agent to agent (isolation/transfer); the leader only passes reports on.
+state/move_rules.py. The files go from agent to agent (isolation/transfer); the leader only passes reports on.
 """
 
 from __future__ import annotations
@@ -11,11 +11,6 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import on_event, timer
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
-from mesos_actor.actors.leader_state.disruption_budget import minimum_of
-from mesos_actor.actors.leader_state.entries import AgentEntry, TaskEntry, users_of
-from mesos_actor.actors.leader_state.move_rules import MoveEnd, Peer, is_held, next_step, peer_of
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.move_constraints import check_constraints
 from mesos_actor.actors.master_parts.move_rooms import (
@@ -27,6 +22,11 @@ from mesos_actor.actors.master_parts.move_rooms import (
     rooms_without_tasks,
 )
 from mesos_actor.actors.master_parts.resource_operations import ResourceOperations, order_error
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.disruption_budget import minimum_of
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, TaskEntry, users_of
+from mesos_actor.actors.master_parts.state.move_rules import MoveEnd, Peer, is_held, next_step, peer_of
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.actors.master_parts.voluntary_stops import Decision, VoluntaryStops
 from mesos_actor.actors.reservations import plans
 from mesos_actor.actors.reservations.ledger import MAX_MOVES, Ledger

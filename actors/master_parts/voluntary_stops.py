@@ -13,9 +13,9 @@ from typing import NamedTuple
 import msgspec
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.leader_state.disruption_budget import DisruptionBudget
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.state.disruption_budget import DisruptionBudget
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.ids import AgentId, TaskId
 from mesos_actor.protocol.messages.scheduler import (
     PERMIT_US,

@@ -14,13 +14,13 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from importlib.util import find_spec
 
-from mesos_actor.actors.leader_state.failures import LeaderFailures
-from mesos_actor.actors.leader_state.key_table import KeyFiles
-from mesos_actor.actors.leader_state.master_process import MasterProcess
-from mesos_actor.actors.leader_state.registry_client import MAX_SAMPLES
 from mesos_actor.actors.master import Master
+from mesos_actor.actors.master_parts.scheduling import Allocation, SchedulerCore
+from mesos_actor.actors.master_parts.state.failures import LeaderFailures
+from mesos_actor.actors.master_parts.state.key_table import KeyFiles
+from mesos_actor.actors.master_parts.state.master_process import MasterProcess
+from mesos_actor.actors.master_parts.state.registry_client import MAX_SAMPLES
 from mesos_actor.actors.metrics.series import Histogram
-from mesos_actor.actors.scheduling import Allocation, SchedulerCore
 from mesos_actor.apps.backups.port import BackupPlan, BackupPort
 from mesos_actor.apps.daemon.process_metrics import of_leader
 from mesos_actor.apps.daemon.start_config import ProcessRole, StartConfig, own_hosts, own_master

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from mesos_actor.actors.scheduling import Allocation, SchedulerCore
+from mesos_actor.actors.master_parts.scheduling import Allocation, SchedulerCore
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 

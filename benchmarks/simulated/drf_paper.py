@@ -19,7 +19,7 @@ from html import escape
 from pathlib import Path
 from statistics import mean
 
-from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.scheduling import SchedulerCore
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources

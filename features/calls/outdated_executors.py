@@ -14,8 +14,8 @@ from mesos_actor.protocol.messages.jobs import EXECUTORS_LABEL
 from mesos_actor.protocol.task_state import TERMINAL
 
 if TYPE_CHECKING:
-    from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
-    from mesos_actor.actors.leader_term import LeaderTerm
+    from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+    from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
     from mesos_actor.protocol.ids import FrameworkId
 
 LOOK_EVERY_US = 10 * SECOND_US

@@ -20,9 +20,9 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import on_event
-from mesos_actor.actors.inspection.queries import View, framework_row, has_fields
-from mesos_actor.actors.inspection.wall_times import row_by_wall_clock
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.inspection.queries import View, framework_row, has_fields
+from mesos_actor.actors.master_parts.inspection.wall_times import row_by_wall_clock
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
 from mesos_actor.features.history.job_filter import (
     cursor_after,
     cut_page,

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, on_event, timer
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.leader_state.registry_client import Operation
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.master_parts.state.registry_client import Operation
 from mesos_actor.features.history.job_filter import log_bytes
 from mesos_actor.protocol.ids import Address, FrameworkId, Node, local
 from mesos_actor.protocol.messages.clients import QueryResult

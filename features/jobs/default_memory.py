@@ -1,7 +1,7 @@
 """The memory of a batch's task, a command or a call that names none: the same share of a host as its cpus are.
 
-The leader knows that share (actors/problems/memory_share.py). Whoever creates the work asks, and writes the result into
-the work's definition, so the memory of submitted work never changes.
+The leader knows that share (actors/master_parts/problems/memory_share.py). Whoever creates the work asks, and writes
+the result into the work's definition, so the memory of submitted work never changes.
 """
 
 from __future__ import annotations

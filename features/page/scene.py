@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
-from mesos_actor.actors.problems.masters import HEAVY_USER
+from mesos_actor.actors.master_parts.problems.masters import HEAVY_USER
 from mesos_actor.features.page.lookups import Finder
 from mesos_actor.features.page.polls import Polls
 from mesos_actor.features.page.tiles import Tiles, Usage

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict
 
-from mesos_actor.actors.access.visibility import restricted_agent
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.constraints import site_of
+from mesos_actor.actors.master_parts.access.visibility import restricted_agent
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.features.jobs import summary as jobs
 from mesos_actor.features.jobs.scoring import Placement

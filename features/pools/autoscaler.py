@@ -12,18 +12,18 @@ from itertools import count, islice
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.job_keys import public_key_of
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, on_event, recovers, timer
-from mesos_actor.actors.inspection.queries import Candidate, View
-from mesos_actor.actors.inspection.supply import HostSupply, HostWait, PossibleHosts
-from mesos_actor.actors.leader_state.entries import AgentEntry
-from mesos_actor.actors.leader_state.registry_client import Operation, request_of
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.access.job_keys import public_key_of
+from mesos_actor.actors.master_parts.inspection.queries import Candidate, View
+from mesos_actor.actors.master_parts.inspection.supply import HostSupply, HostWait, PossibleHosts
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.problems.obstacles import AnyAgent
+from mesos_actor.actors.master_parts.problems.problem import Problem
+from mesos_actor.actors.master_parts.scheduling import NEVER_US
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
+from mesos_actor.actors.master_parts.state.registry_client import Operation, request_of
 from mesos_actor.actors.metrics.series import Metrics
-from mesos_actor.actors.problems.obstacles import AnyAgent
-from mesos_actor.actors.problems.problem import Problem
-from mesos_actor.actors.scheduling import NEVER_US
 from mesos_actor.features.pools import reports
 from mesos_actor.features.pools.lifecycle import MAX_CALLS, PROBE_AFTER_FAILURES, Lifecycle
 from mesos_actor.features.pools.names import RANDOM_BITS, make_name, slot_of

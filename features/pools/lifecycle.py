@@ -23,8 +23,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.leader_state.entries import AgentEntry
-from mesos_actor.actors.problems.obstacles import AnyAgent
+from mesos_actor.actors.master_parts.problems.obstacles import AnyAgent
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.features.pools.names import is_own
 from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.durations import exact_text

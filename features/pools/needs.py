@@ -8,9 +8,9 @@ from functools import partial
 from typing import NamedTuple
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.inspection.demand import QuotaRoom, Unmet, waiting_work
-from mesos_actor.actors.inspection.queries import View
-from mesos_actor.actors.inspection.supply import HostWait
+from mesos_actor.actors.master_parts.inspection.demand import QuotaRoom, Unmet, waiting_work
+from mesos_actor.actors.master_parts.inspection.queries import View
+from mesos_actor.actors.master_parts.inspection.supply import HostWait
 from mesos_actor.features.pools.lifecycle import Lifecycle
 from mesos_actor.features.pools.planning import CapacityPlan, PlannedHost, PlannedPlacement, PoolSupply
 from mesos_actor.features.pools.survey import (

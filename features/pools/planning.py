@@ -14,8 +14,8 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import Constraint, Operator
-from mesos_actor.actors.inspection.demand import QuotaRoom, Unmet
-from mesos_actor.actors.scheduling import ALL_SLOTS, HostSpec, Load, Peers, Request, Room, Window, fit
+from mesos_actor.actors.master_parts.inspection.demand import QuotaRoom, Unmet
+from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Load, Peers, Request, Room, Window, fit
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.hosts import POOL_ATTRIBUTE, Pool
 from mesos_actor.protocol.messages.values import AgentInfo, Demand

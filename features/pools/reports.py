@@ -6,10 +6,10 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.inspection.queries import amounts
+from mesos_actor.actors.master_parts.inspection.queries import amounts
+from mesos_actor.actors.master_parts.problems.obstacles import AnyAgent
+from mesos_actor.actors.master_parts.problems.problem import Problem, command
 from mesos_actor.actors.metrics.series import Metrics, series
-from mesos_actor.actors.problems.obstacles import AnyAgent
-from mesos_actor.actors.problems.problem import Problem, command
 from mesos_actor.features.pools.lifecycle import Lifecycle
 from mesos_actor.features.pools.survey import describe_host
 from mesos_actor.protocol.durations import rounded_up

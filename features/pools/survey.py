@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Sequence
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.inspection.demand import Unmet
-from mesos_actor.actors.inspection.queries import View
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
-from mesos_actor.actors.leader_state.entries import AgentEntry
-from mesos_actor.actors.problems.obstacles import AnyAgent
-from mesos_actor.actors.scheduling import Peers, Request
+from mesos_actor.actors.master_parts.inspection.demand import Unmet
+from mesos_actor.actors.master_parts.inspection.queries import View
+from mesos_actor.actors.master_parts.problems.obstacles import AnyAgent
+from mesos_actor.actors.master_parts.scheduling import Peers, Request
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.features.pools.planning import PlannedHost
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.hosts import POOL_ATTRIBUTE, Cordon, Pool

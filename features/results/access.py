@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.client_requests import read_refusal_text
-from mesos_actor.actors.leader_state.entries import AgentEntry
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.features.results.workdirs import RESULTS, workdir_reply
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.containers import FindRemovals, ListFiles, ReadFile, RemovalsFound

@@ -35,8 +35,8 @@ from mesos_actor.protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WORKD
 
 if TYPE_CHECKING:
     from mesos_actor.actors.agent import Agent
-    from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
-    from mesos_actor.actors.leader_term import LeaderTerm
+    from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+    from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
 
 RESULTS = local("results")
 DOWNLOADS = local("workdirs")

@@ -12,9 +12,9 @@ import msgspec
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import on_event, timer
-from mesos_actor.actors.inspection.queries import Candidate, View, number_position
-from mesos_actor.actors.leader_state.entries import FrameworkEntry
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.inspection.queries import Candidate, View, number_position
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.features.slurm import mail, request
 from mesos_actor.features.slurm.query import job_row, tasks_of
 from mesos_actor.protocol.ids import Address, FrameworkId, local

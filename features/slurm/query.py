@@ -16,11 +16,17 @@ from functools import partial
 from itertools import chain, islice, takewhile
 from typing import TYPE_CHECKING
 
-from mesos_actor.actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, View, is_stopping, number_position
-from mesos_actor.actors.inspection.queue import queue_row_of
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
-from mesos_actor.actors.leader_state.entries import FrameworkEntry, TaskEntry
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.inspection.queries import (
+    TASKS_PER_CANDIDATE,
+    Candidate,
+    View,
+    is_stopping,
+    number_position,
+)
+from mesos_actor.actors.master_parts.inspection.queue import queue_row_of
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry, TaskEntry
 from mesos_actor.features.history.ended_jobs import EndedJobs, JobRows
 from mesos_actor.features.slurm.listing import ENDED_QUERY, QUERY, TaskAttempt
 from mesos_actor.features.slurm.request import LABEL

@@ -11,10 +11,10 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.actors.inspection.queries import Candidate, View, number_position
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.inspection.queries import Candidate, View, number_position
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
 from mesos_actor.actors.master_parts.offers import constraints_error
-from mesos_actor.actors.scheduling import VALID_US_PER_WORK, Forecaster, Preferences
+from mesos_actor.actors.master_parts.scheduling import VALID_US_PER_WORK, Forecaster, Preferences
 from mesos_actor.features.slurm.listing import TRIAL_QUERY, Place
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId

@@ -1,4 +1,4 @@
-"""The folders that attempts inherit from one another. actors/leader_state/checkpoint_rules.py has the rules."""
+"""The folders that attempts inherit from one another. actors/master_parts/state/checkpoint_rules.py has the rules."""
 
 import hashlib
 

@@ -43,7 +43,7 @@ class MovedRoom(Value, frozen=True):
 
 
 class VolumeMove(Value, frozen=True):
-    """One agent's record of a move of volumes. actors/leader_state/move_rules.py has the rules."""
+    """One agent's record of a move of volumes. actors/master_parts/state/move_rules.py has the rules."""
 
     move_id: Id[str]
     role: Id[str]

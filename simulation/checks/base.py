@@ -19,8 +19,8 @@ from mesos_actor.actors.agent_parts.workload import TaskRun as AgentRun
 from mesos_actor.actors.agent_parts.workload import acknowledged_streams
 from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
-from mesos_actor.actors.leader_state.entries import AgentEntry
 from mesos_actor.actors.master import Master
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
 from mesos_actor.protocol import arrays
 from mesos_actor.protocol.errors import DiskFull, InternalError

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from itertools import islice
 
-from mesos_actor.actors.leader_state.entries import TaskEntry
 from mesos_actor.actors.master import Master
 from mesos_actor.actors.master_parts.membership.history import SAME_CLOCK_US
+from mesos_actor.actors.master_parts.state.entries import TaskEntry
 from mesos_actor.features.history.shell.store import TASKS
 from mesos_actor.features.history.usage import MAX_MESSAGE_CHARS
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId

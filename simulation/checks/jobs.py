@@ -6,8 +6,8 @@ from __future__ import annotations
 from collections import Counter
 
 from mesos_actor.actors.agent_parts.workload import TaskRun
-from mesos_actor.actors.leader_state.entries import FrameworkEntry
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.features.commands.runs import CommandRun
 from mesos_actor.features.jobs.cron import SCHEDULED_TIME
 from mesos_actor.features.jobs.hosting.dormancy import DormantJobs

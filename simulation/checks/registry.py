@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.access import HttpSecret
 from mesos_actor.protocol.messages.base import Message

@@ -6,11 +6,11 @@ from collections import Counter
 from typing import ClassVar
 
 from mesos_actor.actors.agent_parts.workload import TaskRun
-from mesos_actor.actors.inspection.consumption import consumption
-from mesos_actor.actors.leader_state.entries import FrameworkEntry, TaskEntry
-from mesos_actor.actors.leader_state.offer_table import Outstanding
 from mesos_actor.actors.master import Master
-from mesos_actor.actors.scheduling import Claim
+from mesos_actor.actors.master_parts.inspection.consumption import consumption
+from mesos_actor.actors.master_parts.scheduling import Claim
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.state.offer_table import Outstanding
 from mesos_actor.protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
 from mesos_actor.protocol.ids import FrameworkId, address, host_of, is_sidecar
 from mesos_actor.protocol.messages.base import Message

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 
 from mesos_actor.actors.agent_parts.workload import TaskRun
-from mesos_actor.actors.leader_state.entries import TaskEntry
 from mesos_actor.actors.master import Master
+from mesos_actor.actors.master_parts.state.entries import TaskEntry
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, Term
 from mesos_actor.protocol.messages.agents import RegisterAgent, RunTasks
 from mesos_actor.protocol.messages.base import Message

@@ -24,10 +24,10 @@ from typing import Any, TypeVar, overload
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework
-from mesos_actor.actors.leader_state.failures import LeaderFailures
-from mesos_actor.actors.leader_state.master_process import MasterProcess
 from mesos_actor.actors.master import Master
-from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.state.failures import LeaderFailures
+from mesos_actor.actors.master_parts.state.master_process import MasterProcess
 from mesos_actor.actors.settings import AgentSettings, MasterSettings
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.features.history.shell.port import Retention

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.sharing.teams import teams_of
+from mesos_actor.actors.master_parts.sharing.teams import teams_of
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal, Role, TaskId, node_of
 from mesos_actor.protocol.messages.access import AccessRule, ApplyTeams, ChangeAccess, PutSecret, SecretValue, Teams

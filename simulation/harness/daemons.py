@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from mesos_actor.actors.agent import Agent
-from mesos_actor.actors.leader_state.registry_client import REGISTRY
 from mesos_actor.actors.master import Master
-from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.state.registry_client import REGISTRY
 from mesos_actor.actors.settings import AgentSettings, MasterSettings
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.protocol.ids import Address, local

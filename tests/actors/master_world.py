@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
 from mesos_actor.actors.master import Master
-from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.scheduling import SchedulerCore
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.protocol.ids import (

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from mesos_actor import Executor, Framework, LocalError, Offer, PythonExecutor, Resources, Task, TaskState, command_task
 from mesos_actor.testing import SimCluster, cluster, workload
-from tests.actors.problems.listing import rows
+from tests.actors.master_parts.problems.listing import rows
 from tests.actors.sleepers import NewSleeper, Owner, Sleeper
 
 

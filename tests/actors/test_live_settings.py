@@ -8,8 +8,8 @@ from types import FunctionType, ModuleType
 import pytest
 
 from mesos_actor.actors.agent_parts.tasks import Tasks
-from mesos_actor.actors.leader_state.term_tables import TermTables
 from mesos_actor.actors.live_settings import LIVE
+from mesos_actor.actors.master_parts.state.term_tables import TermTables
 from mesos_actor.protocol.messages.reload import ApplySettings
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import outcome, submit

@@ -11,7 +11,7 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.simulation import build
 from mesos_actor.simulation.world.commands import Run, run_of
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.scheduling.quotas import quota
+from tests.actors.master_parts.scheduling.quotas import quota
 from tests.fuzz.wild_framework import EXECUTORS, STUBBORN, WildExecutor, WildFramework
 from tests.repetitions import thorough
 from tests.simulation.checks.sharing_scene import set_quotas, submit

@@ -24,7 +24,7 @@ from msgspec import inspect as kinds
 
 import mesos_actor
 from mesos_actor.actors import endpoint_list
-from mesos_actor.actors.problems.problem import Problem
+from mesos_actor.actors.master_parts.problems.problem import Problem
 from mesos_actor.apps.cli.app import command_tree
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.daemon import config

@@ -28,9 +28,6 @@ from mesos_actor.actors.agent_parts.workload import EndedTasks, HostedFramework,
 from mesos_actor.actors.composition import recovers
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.leader_state.unreachable_tasks import UnreachableTasks
 from mesos_actor.actors.master_parts.frameworks import Frameworks
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.membership import agents as master_agents
@@ -40,8 +37,11 @@ from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailu
 from mesos_actor.actors.master_parts.membership.agents import Agents
 from mesos_actor.actors.master_parts.offers import ALLOCATION_LATE_US, Offers
 from mesos_actor.actors.master_parts.portions import PortionedWork
+from mesos_actor.actors.master_parts.scheduling import Allocation, MatchingHosts, SchedulerCore
 from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.scheduling import Allocation, MatchingHosts, SchedulerCore
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.master_parts.state.unreachable_tasks import UnreachableTasks
 from mesos_actor.features.jobs.batch import order as batch_order
 from mesos_actor.features.jobs.batch.records import Records
 from mesos_actor.features.jobs.batch.state import BatchState

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.actors.problems.explanations import SOURCES
+from mesos_actor.actors.master_parts.problems.explanations import SOURCES
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, Role, TaskId, Term
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess, RemoveSecret
 from mesos_actor.protocol.messages.agents import UpdateAccess

@@ -29,16 +29,16 @@ FILLING_ROUNDS = 2
 COUNTED_ROUNDS = 5
 COLLECTIONS = (dict, list, set, frozenset, deque, tuple)
 SMALL_BOUNDS = {
-    "actors.leader_state.audit_log.MAX_LINES": 10,
+    "actors.master_parts.state.audit_log.MAX_LINES": 10,
     "actors.agent_parts.workload.MAX_FORMER_FRAMEWORKS": 2,
     "actors.framework_parts.requests.MAX_AGENTS": 3,
     "actors.framework_parts.requests.MAX_INSTRUCTIONS": 3,
-    "actors.leader_state.cluster_state.MAX_LONGEST_RUNS": 3,
-    "actors.leader_state.event_journal.MAX_EVENTS": 10,
-    "actors.leader_state.registry_client.COLLECT_INTERVAL_US": 60 * SECOND_US,
-    "actors.leader_term.COLLECT_INTERVAL_US": 60 * SECOND_US,
-    "actors.scheduling.matching.MAX_UNUSED": 0,
-    "actors.scheduling.queue.usage.MAX_AVERAGES": 10,
+    "actors.master_parts.state.cluster_state.MAX_LONGEST_RUNS": 3,
+    "actors.master_parts.state.event_journal.MAX_EVENTS": 10,
+    "actors.master_parts.state.registry_client.COLLECT_INTERVAL_US": 60 * SECOND_US,
+    "actors.master_parts.leader_term.COLLECT_INTERVAL_US": 60 * SECOND_US,
+    "actors.master_parts.scheduling.matching.MAX_UNUSED": 0,
+    "actors.master_parts.scheduling.queue.usage.MAX_AVERAGES": 10,
     "features.history.accountant.DAY_US": 10 * SECOND_US,
     "features.history.usage.DAY_US": 10 * SECOND_US,
     "protocol.audit.MAX_LINES": 10,

@@ -12,7 +12,7 @@ from mesos_actor.actors.agent import Agent
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.actors.master import Master
-from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.scheduling import SchedulerCore
 from mesos_actor.actors.settings import AgentSettings, MasterSettings
 from mesos_actor.protocol.ids import Address, FrameworkId, Node
 from mesos_actor.protocol.messages.containers import FileData

@@ -182,7 +182,7 @@ def _circle_in(graph: dict[str, set[str]]) -> list[str]:
 
 
 def test_the_scheduler_core_is_imported_only_as_a_whole() -> None:
-    core = "mesos_actor.actors.scheduling"
+    core = "mesos_actor.actors.master_parts.scheduling"
     outside = [path for path in modules(*MAY_IMPORT) if not _name(path).startswith(core)]
     imported = [(_shown(path), name) for path in outside for name, _ in _imports(path)]
 
@@ -199,7 +199,7 @@ def test_no_modules_import_each_other() -> None:
     assert _circle_in(graph) == []
 
 
-@pytest.mark.parametrize("depth", [3, 4])
+@pytest.mark.parametrize("depth", [3, 4, 5])
 def test_no_folders_of_the_actors_import_each_other(depth: int) -> None:
     """A folder counts as one module: first those in actors/, then those within them."""
 

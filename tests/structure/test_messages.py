@@ -14,7 +14,7 @@ from mesos_actor.actors import agent, executor, master
 from mesos_actor.actors.composition import marked
 from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.framework_parts import driver
-from mesos_actor.actors.leader_term import PARTS
+from mesos_actor.actors.master_parts.leader_term import PARTS
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.features.history.accountant import Accountant
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler

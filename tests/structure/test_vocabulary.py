@@ -11,7 +11,7 @@ HOMES = {
     "Group": "features/user_actors/api.py",
     "Job": "features/job_client/shell/interface.py",
     "Lease": "protocol/messages/containers.py",
-    "Room": "actors/scheduling/room.py",
+    "Room": "actors/master_parts/scheduling/room.py",
     "Shape": "features/jobs/specs/task_shape.py",
 }
 LEASE = re.compile(r'(?<![A-Za-z"])(lease|LEASE)|Lease')

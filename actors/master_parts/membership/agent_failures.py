@@ -13,12 +13,6 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, on_event, timer
 from mesos_actor.actors.conditions import bounded, obstacles
-from mesos_actor.actors.leader_state.entries import AgentEntry, TaskEntry
-from mesos_actor.actors.leader_state.failure_detector import SLICES, OutageDetector
-from mesos_actor.actors.leader_state.losses import at_stake, volumes_at_stake
-from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
-from mesos_actor.actors.leader_state.slow_hosts import SlowHosts
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
 from mesos_actor.actors.master_parts.kills import kill_message
 from mesos_actor.actors.master_parts.membership import removals
 from mesos_actor.actors.master_parts.membership.history import History
@@ -33,6 +27,12 @@ from mesos_actor.actors.master_parts.reconciliation import (
     status_of,
 )
 from mesos_actor.actors.master_parts.sessions import Sessions
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, TaskEntry
+from mesos_actor.actors.master_parts.state.failure_detector import SLICES, OutageDetector
+from mesos_actor.actors.master_parts.state.losses import at_stake, volumes_at_stake
+from mesos_actor.actors.master_parts.state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.master_parts.state.slow_hosts import SlowHosts
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, TaskId, node_of
 from mesos_actor.protocol.messages.agents import (

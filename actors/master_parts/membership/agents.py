@@ -10,13 +10,9 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.authorizer import Authorizer
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, recovers
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
-from mesos_actor.actors.leader_state.entries import MAX_BREAKS, AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.leader_state.registry_client import Operation, PendingRequest, RegistryClient
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.access.authorizer import Authorizer
 from mesos_actor.actors.master_parts.kills import kill_message
 from mesos_actor.actors.master_parts.membership import removals
 from mesos_actor.actors.master_parts.membership.agent_failures import MACHINE_DOWN, AgentFailures
@@ -28,6 +24,16 @@ from mesos_actor.actors.master_parts.reconciliation import is_result_awaited, st
 from mesos_actor.actors.master_parts.reconciliation import known as known_status
 from mesos_actor.actors.master_parts.resource_operations import ResourceOperations
 from mesos_actor.actors.master_parts.sessions import Sessions
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.entries import (
+    MAX_BREAKS,
+    AgentEntry,
+    ExecutorEntry,
+    FrameworkEntry,
+    TaskEntry,
+)
+from mesos_actor.actors.master_parts.state.registry_client import Operation, PendingRequest, RegistryClient
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.actors.task_history import Change, missed, note
 from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, Node, Role, TaskId, UpdateId, host_of, node_of
 from mesos_actor.protocol.keys import agent_key_id

@@ -11,11 +11,11 @@ from collections.abc import Iterable
 
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.composition import on_event, timer
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
 from mesos_actor.actors.master_parts.membership.history import History
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.reconciliation import Reconciling
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.actors.task_history import MAX_TEXT
 from mesos_actor.protocol.ids import AgentId, FrameworkId, TaskId, is_sidecar
 from mesos_actor.protocol.messages.bounds import MAX_FEW

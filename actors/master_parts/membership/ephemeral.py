@@ -6,14 +6,14 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.leader_state.entries import AgentEntry
-from mesos_actor.actors.leader_state.registry_client import RegistryClient
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
 from mesos_actor.actors.master_parts.membership.agent_failures import (
     LOST_EPHEMERAL_TIMER,
     MAX_MARKED_AT_ONCE,
     AgentFailures,
 )
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
+from mesos_actor.actors.master_parts.state.registry_client import RegistryClient
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.messages.hosts import Cordon, Drain, DrainSelf
 from mesos_actor.protocol.messages.registry import SetCordon
 from mesos_actor.protocol.senders import Sender

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Sequence
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.actors.task_history import Change
 from mesos_actor.protocol.ids import AgentId, FrameworkId
 from mesos_actor.protocol.messages.agents import RecalledTasks, RecallTasks, RegisterAgent

@@ -9,14 +9,14 @@ from itertools import islice
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit, recovers, timer
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.leader_state.losses import at_stake
-from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.membership.agent_failures import MACHINE_DOWN, AgentFailures
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.quarantine import Quarantine
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.state.losses import at_stake
+from mesos_actor.actors.master_parts.state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.ids import Address, FrameworkId
 from mesos_actor.protocol.messages.agents import ShutdownAgent, ShutdownExecutor, Vacate, Vacated
 from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS

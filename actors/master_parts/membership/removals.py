@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
-from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
+from mesos_actor.actors.master_parts.state.registry_client import Operation, RegistryClient
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.messages.registry import (
     AgentRecord,
     Committed,

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.composition import recovers
-from mesos_actor.actors.leader_state.entries import TaskEntry
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
 from mesos_actor.actors.master_parts.membership.earlier_ends import EarlierEnds
+from mesos_actor.actors.master_parts.problems.problem import named
 from mesos_actor.actors.master_parts.reconciliation import known, status_of
-from mesos_actor.actors.problems.problem import named
+from mesos_actor.actors.master_parts.state.entries import TaskEntry
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.ids import FrameworkId, id_error, id_number
 from mesos_actor.protocol.messages.agents import RegisterAgent
 from mesos_actor.protocol.messages.registry import ClusterRecord, FrameworkRecord, MemberRecord

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from mesos_actor.actors.actor import Context
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
-from mesos_actor.actors.leader_state.entries import AgentEntry, TaskEntry
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, TaskEntry
 from mesos_actor.protocol.messages.agents import MAX_SLOW_STARTS, SlowStart
 from mesos_actor.protocol.messages.containers import FetchState
 from mesos_actor.protocol.messages.scheduler import TasksFetching

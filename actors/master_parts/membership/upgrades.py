@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit
-from mesos_actor.actors.leader_state.registry_client import Operation, RegistryClient, request_of
-from mesos_actor.actors.leader_state.term_tables import TermPart, TermTables
 from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
+from mesos_actor.actors.master_parts.state.registry_client import Operation, RegistryClient, request_of
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.clients import FinishUpgrade

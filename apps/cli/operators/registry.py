@@ -369,7 +369,7 @@ def import_(
 
 def _check_key(backup: Backup, key_dir: Path | None, accepts_new_key: bool) -> None:
     """Raise InvalidInput unless the master has the backup's key. `key_dir` is None for a master without security."""
-    from mesos_actor.actors.leader_state.secret_store import SecretStore
+    from mesos_actor.actors.master_parts.state.secret_store import SecretStore
 
     wanted = next(record.key_fingerprint for record in backup.records if isinstance(record, ClusterRecord))
     if not wanted:

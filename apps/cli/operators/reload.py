@@ -7,7 +7,7 @@ from typing import Annotated
 
 from typer import Argument
 
-from mesos_actor.actors.problems.problem import named
+from mesos_actor.actors.master_parts.problems.problem import named
 from mesos_actor.apps.cli.options import CLUSTER, AsJson
 from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows
 from mesos_actor.features.jobs.shell.names import agents_named

@@ -202,7 +202,7 @@ def stop(
     take the work over at once. Nothing is deleted: at the next `start`, services, cron jobs and unfinished batches go
     on. To have a service's copies replaced before they stop, use `drain` first.
     """
-    from mesos_actor.actors.problems.problem import counted, named
+    from mesos_actor.actors.master_parts.problems.problem import counted, named
     from mesos_actor.apps.daemon.config import load_config
     from mesos_actor.apps.daemon.greeting import OPENED_FILE
     from mesos_actor.apps.daemon.start_config import KINDS

@@ -326,7 +326,7 @@ def _killed_processes(tasks: Sequence[TaskRow]) -> str:
     if not harmed:
         return ""
 
-    from mesos_actor.actors.problems.problem import counted, named
+    from mesos_actor.actors.master_parts.problems.problem import counted, named
 
     count = sum(task.get("oom_kills", 0) for task in tasks)
     return f"{counted(count, 'process', 'processes')} for lack of memory, in the running task {named(harmed, 1)}"

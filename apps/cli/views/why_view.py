@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from mesos_actor.actors.problems.problem import counted, named
+from mesos_actor.actors.master_parts.problems.problem import counted, named
 from mesos_actor.apps.cli.events import event_texts, holder_text
 from mesos_actor.apps.cli.output import age, print_rows, printable
 from mesos_actor.apps.cli.views.columns import REFUSALS, agent_state, ends_in, progress_of

@@ -7,16 +7,16 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 
 from mesos_actor.actors.actor import SECOND_US, Context
-from mesos_actor.actors.inspection.demand import demand_series
-from mesos_actor.actors.leader_state.master_process import MasterProcess
-from mesos_actor.actors.leader_state.registry_client import MAX_SAMPLES
-from mesos_actor.actors.leader_term import LeaderTerm
 from mesos_actor.actors.master import Master
+from mesos_actor.actors.master_parts.inspection.demand import demand_series
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.problems.listing import problems
+from mesos_actor.actors.master_parts.problems.problem import Problem
+from mesos_actor.actors.master_parts.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.state.master_process import MasterProcess
+from mesos_actor.actors.master_parts.state.registry_client import MAX_SAMPLES
 from mesos_actor.actors.master_parts.term_metrics import FrameworkCounts, Meter, timer_metrics
 from mesos_actor.actors.metrics.series import Histogram, Metrics, series
-from mesos_actor.actors.problems.listing import problems
-from mesos_actor.actors.problems.problem import Problem
-from mesos_actor.actors.scheduling import SchedulerCore
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.features.gateway.metrics.traffic import OFFER_OUTCOMES, Traffic
 from mesos_actor.protocol.ids import Address, Node

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from typing import get_args
 
 from mesos_actor.actors.actor import Effect, Send
-from mesos_actor.actors.leader_state.entries import FrameworkEntry
-from mesos_actor.actors.leader_state.term_tables import TermTables
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
+from mesos_actor.actors.master_parts.state.term_tables import TermTables
 from mesos_actor.protocol.ids import Address, FrameworkId
 from mesos_actor.protocol.messages import scheduler
 from mesos_actor.protocol.messages.base import Message

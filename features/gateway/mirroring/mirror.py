@@ -13,7 +13,7 @@ from copy import copy
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.visibility import restricted_agent
+from mesos_actor.actors.master_parts.access.visibility import restricted_agent
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredState
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import OperationId

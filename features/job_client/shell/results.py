@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from mesos_actor.actors.problems.problem import named
+from mesos_actor.actors.master_parts.problems.problem import named
 from mesos_actor.features.job_client.shell.copying import copy_out
 from mesos_actor.features.job_client.shell.partial_copies import check_name
 from mesos_actor.features.jobs.shell.results import MAX_NAMED, find_result_tasks

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from mesos_actor.actors.problems.problem import counted, named
+from mesos_actor.actors.master_parts.problems.problem import counted, named
 from mesos_actor.features.job_client.shell import advice, jobs
 from mesos_actor.features.job_client.shell.admission import admit
 from mesos_actor.features.job_client.shell.image_pins import ImagePins

@@ -1,4 +1,4 @@
-"""What a batch knows of its instances' checkpoints. actors/leader_state/checkpoint_rules.py has the rules.
+"""What a batch knows of its instances' checkpoints. actors/master_parts/state/checkpoint_rules.py has the rules.
 
 Before an attempt is launched, its hosts are added to the `Lineage` of its instance, or of its gang. An instance with a
 lineage that is to run again is *parked*: it asks for no resources until the leader has found its checkpoint.

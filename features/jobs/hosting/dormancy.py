@@ -12,10 +12,10 @@ from collections import OrderedDict
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, on_event, timer
-from mesos_actor.actors.leader_state.entries import FrameworkEntry
-from mesos_actor.actors.leader_state.registry_client import Operation
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
 from mesos_actor.actors.master_parts.offers import constraints_error
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
+from mesos_actor.actors.master_parts.state.registry_client import Operation
 from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
 from mesos_actor.features.jobs.hosting.requests import Jobs
 from mesos_actor.protocol.ids import FrameworkId, is_sidecar

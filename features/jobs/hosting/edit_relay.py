@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from mesos_actor.actors.actor import Context, handles
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
 from mesos_actor.features.jobs.service.state import part_of
 from mesos_actor.features.jobs.service.template_edits import EDIT
 from mesos_actor.protocol.messages.scheduler import EditTaskTemplates, EditTemplates, OperationResult, TemplatesEdited

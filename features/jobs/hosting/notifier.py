@@ -9,8 +9,8 @@ from collections.abc import Mapping
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.composition import on_event
-from mesos_actor.actors.inspection.queries import Candidate, View, number_position
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.inspection.queries import Candidate, View, number_position
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
 from mesos_actor.features.jobs.specs.notify import NOTIFY_LABEL, NOTIFY_QUERY, are_addresses
 from mesos_actor.protocol.ids import local
 from mesos_actor.protocol.messages.jobs import SendNotice

@@ -11,10 +11,10 @@ from __future__ import annotations
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.composition import on_event, timer
-from mesos_actor.actors.leader_state.entries import FrameworkEntry
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
 from mesos_actor.actors.master_parts.reconciliation import patience_ms
-from mesos_actor.actors.scheduling import SchedulingState, workers_of
+from mesos_actor.actors.master_parts.scheduling import SchedulingState, workers_of
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.protocol.ids import AgentId, FrameworkId, id_number
 from mesos_actor.protocol.messages.jobs import PARENT_LABEL
 from mesos_actor.protocol.messages.registry import RemoveFramework

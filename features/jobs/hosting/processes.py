@@ -18,8 +18,8 @@ from typing import NamedTuple
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import on_event, timer
-from mesos_actor.actors.leader_state.entries import FrameworkEntry
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.protocol.ids import Address, FrameworkId, Principal, address, local, node_of
 from mesos_actor.protocol.messages.jobs import (
     AssignJobs,

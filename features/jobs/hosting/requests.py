@@ -8,9 +8,9 @@ import msgspec
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit
-from mesos_actor.actors.leader_state.entries import FrameworkEntry
-from mesos_actor.actors.leader_state.registry_client import Operation, PendingRequest, request_of
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
+from mesos_actor.actors.master_parts.state.registry_client import Operation, PendingRequest, request_of
 from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
 from mesos_actor.protocol.ids import Address, Principal, id_number
 from mesos_actor.protocol.messages.bounds import MAX_ALL

@@ -9,9 +9,9 @@ import msgspec
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.leader_state.disruption_budget import is_ready
-from mesos_actor.actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.state.disruption_budget import is_ready
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
 from mesos_actor.features.jobs.service.autoscaler import Reading
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId, dns_name, id_number, is_sidecar

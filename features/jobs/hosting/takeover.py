@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit
-from mesos_actor.actors.leader_state.entries import FrameworkEntry
-from mesos_actor.actors.leader_state.registry_client import Operation, request_of
-from mesos_actor.actors.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
+from mesos_actor.actors.master_parts.state.registry_client import Operation, request_of
 from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
 from mesos_actor.features.jobs.hosting.requests import Jobs
 from mesos_actor.protocol.access import AGENT_USER, first_role

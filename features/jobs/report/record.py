@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from mesos_actor.actors.problems.problem import counted
+from mesos_actor.actors.master_parts.problems.problem import counted
 from mesos_actor.features.jobs.summary import short_commit
 from mesos_actor.protocol.durations import brief_text, exact_text
 from mesos_actor.protocol.resources.text import printable_text, size_text

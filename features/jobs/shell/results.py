@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from mesos_actor.actors.problems.problem import named
+from mesos_actor.actors.master_parts.problems.problem import named
 from mesos_actor.features.jobs.report.instances import InstanceRange, newest_instances
 from mesos_actor.features.jobs.shell.lookup import attempts_of, latest_run, without_skipped
 from mesos_actor.features.jobs.shell.report import LAG_PAUSES_S, read_batch_logs

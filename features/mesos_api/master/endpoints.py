@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl
 from msgspec.json import encode
 
 from mesos_actor.actors.actor import Context
-from mesos_actor.actors.inspection.consumption import consumption
+from mesos_actor.actors.master_parts.inspection.consumption import consumption
 from mesos_actor.features.gateway.answers import JSON, CallError, answer, check_method, only_reading
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.features.gateway.routes import READONLY, READWRITE, Route, query_of

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from mesos_actor.actors.access.visibility import restricted_agent
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.composition import timer
+from mesos_actor.actors.master_parts.access.visibility import restricted_agent
 from mesos_actor.features.gateway.answers import HTTP, Defect, log_defect, only_reading
 from mesos_actor.features.gateway.mirroring.mirror import (
     AgentAdded,

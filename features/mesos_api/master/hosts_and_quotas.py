@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from mesos_actor.actors.inspection.consumption import capacity
+from mesos_actor.actors.master_parts.inspection.consumption import capacity
 from mesos_actor.features.gateway.answers import CallError
 from mesos_actor.features.gateway.mirroring.mirror import COUNTED_OUT
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredState

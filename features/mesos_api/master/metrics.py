@@ -12,7 +12,7 @@ from typing import NamedTuple
 from msgspec.json import encode
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.inspection.consumption import consumption
+from mesos_actor.actors.master_parts.inspection.consumption import consumption
 from mesos_actor.actors.metrics.mesos_names import MESSAGE_METRICS
 from mesos_actor.actors.metrics.series import (
     UNITS,

@@ -35,11 +35,13 @@ ROOT = Path(__file__).resolve().parents[3]
 CORE_TESTS = {
     "protocol": "access",
     "actors": "*",
-    "actors/access": "*",
+    "actors/master_parts/access": "*",
     "actors/agent_parts": "*",
     "actors/framework_parts": "*",
     "actors/master_parts": "*",
-    "actors/sharing": "*",
+    "actors/master_parts/membership": "*",
+    "actors/master_parts/sharing": "*",
+    "actors/master_parts/state": "*",
     "raft": "backup command_rules files journal* log registry* room segment snapshot* state_machine versions",
     "runtime": "commits store*",
     "damage": "*",
@@ -86,10 +88,10 @@ SUITES = (
     Suite(
         ("queue",),
         {
-            "actors/scheduling/queue": "demand job_queue",
-            "actors/scheduling": "fit forecast",
-            "actors/inspection": "*",
-            "actors/sharing": "past_use time_limits",
+            "actors/master_parts/scheduling/queue": "demand job_queue",
+            "actors/master_parts/scheduling": "fit forecast",
+            "actors/master_parts/inspection": "*",
+            "actors/master_parts/sharing": "past_use time_limits",
             "features/slurm": "trial",
             "simulation/checks": "queue workers",
             "simulation/what_if": "replay",
@@ -99,7 +101,7 @@ SUITES = (
     Suite(
         ("scaling",),
         {
-            "actors/sharing": "elastic_victims",
+            "actors/master_parts/sharing": "elastic_victims",
             "features/jobs/service": "autoscaler",
             "features/jobs/specs": "scale",
             "simulation/checks": "elastic workers",

@@ -19,7 +19,8 @@ from cosmic_ray.plugins import get_operator, operator_names
 
 AREAS = {
     "access rules": "protocol/access.py protocol/ownership.py protocol/validation/access.py"
-    " actors/agent_parts/agent_access.py actors/access/authorizer.py actors/access/visibility.py",
+    " actors/agent_parts/agent_access.py actors/master_parts/access/authorizer.py"
+    " actors/master_parts/access/visibility.py",
     "registry": (
         "raft/registry_state.py raft/state_machine.py raft/rules/command_rules.py "
         "raft/rules/key_rules.py raft/accounts.py raft/room.py"
@@ -32,14 +33,16 @@ AREAS = {
     " actors/master_parts/tasks.py actors/framework_parts/update_dedup.py",
     "batch state": "features/jobs/batch/state.py features/jobs/batch/records.py features/jobs/batch/attempts.py",
     "service state": "features/jobs/service/state.py features/jobs/service/desired.py features/jobs/service/copies.py",
-    "queue": "actors/scheduling/offers/backfill.py actors/scheduling/offers/placement.py actors/scheduling/planning.py"
-    " actors/scheduling/plans.py actors/scheduling/queue/usage.py actors/sharing/host_facts.py"
-    " actors/sharing/past_use.py actors/scheduling/forecast.py actors/scheduling/timeline.py actors/scheduling/fit.py"
-    " actors/scheduling/diagnosis.py",
+    "queue": "actors/master_parts/scheduling/offers/backfill.py actors/master_parts/scheduling/offers/placement.py"
+    " actors/master_parts/scheduling/planning.py actors/master_parts/scheduling/plans.py"
+    " actors/master_parts/scheduling/queue/usage.py actors/master_parts/sharing/host_facts.py"
+    " actors/master_parts/sharing/past_use.py actors/master_parts/scheduling/forecast.py"
+    " actors/master_parts/scheduling/timeline.py actors/master_parts/scheduling/fit.py"
+    " actors/master_parts/scheduling/diagnosis.py",
     "reuse": "isolation/reuse/*.py",
     "scaling": "features/jobs/service/autoscaler.py features/jobs/service/probe_task.py features/jobs/specs/scale.py"
-    " features/jobs/hosting/sampling.py actors/agent_parts/samples.py actors/scheduling/elastic.py"
-    " actors/scheduling/preemption/elastic_victims.py",
+    " features/jobs/hosting/sampling.py actors/agent_parts/samples.py actors/master_parts/scheduling/elastic.py"
+    " actors/master_parts/scheduling/preemption/elastic_victims.py",
     "pools": "features/pools/*.py",
     "steps": "features/slurm/link.py features/slurm/step_log.py features/slurm/shell/steps/*.py"
     " features/slurm/shell/nodes/bridge.py features/slurm/shell/nodes/keeper.py features/slurm/shell/nodes/step.py",

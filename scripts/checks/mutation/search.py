@@ -29,7 +29,8 @@ AREAS = {
     "job schedulers": "features/jobs/batch/*.py features/jobs/service/*.py features/jobs/cron.py"
     " features/jobs/lost_hosts.py features/jobs/placement.py",
     "agent": "actors/agent.py actors/agent_parts/*.py",
-    "leader": "actors/master_parts/*.py actors/leader_state/*.py actors/sharing/*.py actors/scheduling/**/*.py",
+    "leader": "actors/master_parts/*.py actors/master_parts/state/*.py actors/master_parts/sharing/*.py"
+    " actors/master_parts/scheduling/**/*.py",
 }
 ENDLESS_CPU_S = 20
 """After this, a run is taken to loop for ever."""

@@ -17,7 +17,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.world.commands import Run, run_of
 from mesos_actor.testing import SimCluster, workload
-from tests.actors.problems.listing import rows, titles
+from tests.actors.master_parts.problems.listing import rows, titles
 from tests.features.jobs.job_cluster import ask
 from tests.simulation.judge.scenes import batch, hosts, service
 

@@ -10,7 +10,7 @@ import pytest
 from mesos_actor import Framework, Offer, Resources, command_task
 from mesos_actor.actors.agent_parts.speed import Speed
 from mesos_actor.testing import SimCluster, faults
-from tests.actors.problems import listing
+from tests.actors.master_parts.problems import listing
 from tests.simulation.judge.scenes import batch, hosts, problems, runs_of, service
 
 pytestmark = pytest.mark.slow

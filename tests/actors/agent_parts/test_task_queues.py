@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts import status_updates
 from mesos_actor.actors.agent_parts.task_queues import TaskQueues
-from mesos_actor.actors.leader_state.entries import TaskEntry
+from mesos_actor.actors.master_parts.state.entries import TaskEntry
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import FilesSynced, LaunchContainer
@@ -31,7 +31,7 @@ from mesos_actor.simulation.world import containers
 from mesos_actor.simulation.world.kernel import WorldSettings
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Run
-from tests.actors.scheduling.quotas import quota
+from tests.actors.master_parts.scheduling.quotas import quota
 from tests.features.history.old_cluster import store_of
 from tests.features.mesos_api.agent.http_scene import Owner, on_executor
 from tests.simulation.checks.sharing_scene import outcome, set_quotas, submit

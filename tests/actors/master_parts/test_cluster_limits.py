@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.framework import Framework
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.testing import cluster
-from tests.actors.problems.listing import titles
+from tests.actors.master_parts.problems.listing import titles
 from tests.features.jobs.job_cluster import Requester, ask, data_of, submission
 
 BATCH = {"name": "b", "task": [{"name": "t", "command": ["sleep", "9000"]}]}

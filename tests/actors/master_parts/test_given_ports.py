@@ -10,7 +10,7 @@ from mesos_actor.actors.agent import Agent
 from mesos_actor.actors.agent_parts.configuration import Configuration
 from mesos_actor.actors.master import Master
 from mesos_actor.actors.master_parts.given_ports import GivenPorts
-from mesos_actor.actors.scheduling import host
+from mesos_actor.actors.master_parts.scheduling import host
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.agents import AskKnownPorts, KnownPorts
 from mesos_actor.protocol.messages.clients import MarkAgentGone

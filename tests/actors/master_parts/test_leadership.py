@@ -8,7 +8,7 @@ import pytest
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.master import Master
-from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.scheduling import SchedulerCore
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import Address, AgentId, ClusterId, Node, OperationId, Principal, Role, Term
 from mesos_actor.protocol.messages.agents import RegisterAgent, Registered

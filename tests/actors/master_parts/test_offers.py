@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.scheduling.offers.backoff import FREE_RETURNS, OfferBackoff
+from mesos_actor.actors.master_parts.scheduling.offers.backoff import FREE_RETURNS, OfferBackoff
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.scheduler import Decline

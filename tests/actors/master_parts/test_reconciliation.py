@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.leader_state.entries import FrameworkEntry, TaskEntry
-from mesos_actor.actors.leader_state.failure_detector import FailureDetector
-from mesos_actor.actors.leader_state.registry_client import MAX_REQUESTS, Pending, PendingRequest
 from mesos_actor.actors.master_parts import reconciliation as reconcile
 from mesos_actor.actors.master_parts.reconciliation import Backlog
 from mesos_actor.actors.master_parts.sessions import Postponed
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.state.failure_detector import FailureDetector
+from mesos_actor.actors.master_parts.state.registry_client import MAX_REQUESTS, Pending, PendingRequest
 from mesos_actor.actors.task_history import MAX_HISTORY, note
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, Node, OperationId, Principal, Role, TaskId

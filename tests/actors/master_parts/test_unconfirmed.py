@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.leader_state.entries import AgentEntry, ExecutorEntry, TaskEntry
 from mesos_actor.actors.master_parts.membership.agent_failures import (
     MAX_DOUBTS,
     STAGING_DOUBT_US,
@@ -10,6 +9,7 @@ from mesos_actor.actors.master_parts.membership.agent_failures import (
     idle_executors,
     unconfirmed_tasks,
 )
+from mesos_actor.actors.master_parts.state.entries import AgentEntry, ExecutorEntry, TaskEntry
 from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Role, TaskId
 from mesos_actor.protocol.messages.values import AgentInfo, Command, ExecutorInfo, TaskReport
 from mesos_actor.protocol.resources.bundle import Resources

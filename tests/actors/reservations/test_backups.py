@@ -11,7 +11,7 @@ from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
 from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.resources.operations import reserve
-from tests.actors.problems.listing import rows
+from tests.actors.master_parts.problems.listing import rows
 from tests.actors.reservations.scenes import VOLUME, database, order
 from tests.simulation.cluster.team_scene import ask
 from tests.simulation.judge.scenes import batch, runs_of

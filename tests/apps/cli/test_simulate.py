@@ -84,7 +84,9 @@ def test_a_search_can_list_all_failures_and_the_lines_that_it_missed(
     assert "2 of 4 runs failed:\n  seed 1: it is odd\n  seed 3: it is odd\n" in ended.out
     assert re.search(r"^actors +\d+ +\d+ +[1-4]\d\.\d%$", ended.out, re.MULTILINE)
     missed = (tmp_path / "missed.txt").read_text()
-    assert re.search(r"actors/access/invitations.py:\d+: Invitations.on_join: \d+ missed: never called", missed)
+    assert re.search(
+        r"actors/master_parts/access/invitations.py:\d+: Invitations.on_join: \d+ missed: never called", missed
+    )
     assert "Invitations.__init__" not in missed
 
 

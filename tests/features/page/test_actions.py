@@ -7,7 +7,7 @@ from typing import Any, get_args, get_type_hints
 
 import pytest
 
-from mesos_actor.actors.access import visibility as client_changes
+from mesos_actor.actors.master_parts.access import visibility as client_changes
 from mesos_actor.features.gateway import orders
 from mesos_actor.features.page.actions import Action
 from mesos_actor.features.page.local import PageServer

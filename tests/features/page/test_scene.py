@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from mesos_actor.actors.problems.masters import HEAVY_USER
+from mesos_actor.actors.master_parts.problems.masters import HEAVY_USER
 from mesos_actor.features.page.scene import Scene
 
 

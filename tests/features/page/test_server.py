@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.access import visibility as client_changes
 from mesos_actor.actors.master_parts import changes
+from mesos_actor.actors.master_parts.access import visibility as client_changes
 from mesos_actor.features.page import budget, server, views
 from mesos_actor.features.page.server import OutputReader
 from mesos_actor.features.page.tiles import Tiles

@@ -8,7 +8,7 @@ import pytest
 
 from mesos_actor import ActorCrashed, Framework, NotDelivered, OutcomeUnknown, Ref
 from mesos_actor.actors.actor import Context
-from mesos_actor.actors.leader_state.term_tables import Replies
+from mesos_actor.actors.master_parts.state.term_tables import Replies
 from mesos_actor.features.user_actors import directory, state, supervisor
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.ids import Address

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from mesos_actor import Framework, Resources
-from mesos_actor.actors.leader_state import preferences
-from mesos_actor.actors.scheduling.preemption.elastic_victims import ElasticPlanner, ElasticTasks
-from mesos_actor.actors.sharing.host_facts import MasterFacts
+from mesos_actor.actors.master_parts.scheduling.preemption.elastic_victims import ElasticPlanner, ElasticTasks
+from mesos_actor.actors.master_parts.sharing.host_facts import MasterFacts
+from mesos_actor.actors.master_parts.state import preferences
 from mesos_actor.protocol.ids import Role
 from mesos_actor.testing import InvariantViolation
-from tests.actors.scheduling.quotas import quota
+from tests.actors.master_parts.scheduling.quotas import quota
 from tests.features.jobs.job_cluster import instruct, submit
 from tests.repetitions import seeds
 from tests.simulation.checks.elastic_scene import GRACE_S, MIN_AGE_S, Scene, task

@@ -11,7 +11,7 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol import instructions
 from mesos_actor.simulation.judge.record import EndedBy
 from mesos_actor.testing import SimCluster, cluster, workload
-from tests.actors.problems import listing
+from tests.actors.master_parts.problems import listing
 from tests.simulation.judge.scenes import POOL, SHAPES, batch, hosts, problems, runs_of, service
 
 TROUBLE_S = 20

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.scheduling.host import Host
-from mesos_actor.actors.sharing.oversubscription import Oversubscription
+from mesos_actor.actors.agent_parts.oversubscription import Oversubscription
+from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.features.mesos_api.conversion.translation import resources_of
 from mesos_actor.isolation.cgroups.isolator import limits_of
 from mesos_actor.isolation.cgroups.limits import weight_of
@@ -15,8 +15,8 @@ from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import MIB, Resources
 from mesos_actor.protocol.validation.rules import task_error
 from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
+from tests.actors.master_parts.scheduling.quotas import quota
 from tests.actors.master_world import task
-from tests.actors.scheduling.quotas import quota
 from tests.simulation.checks.sharing_scene import outcome, preempted, running, set_quotas, submit
 
 IDLE, BUSY, LARGE = 1_001, 1_002, 1_003

@@ -8,16 +8,16 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.scheduling.offers.placement import Placer
-from mesos_actor.actors.scheduling.plans import PlannedStart
-from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.actors.master_parts.scheduling.offers.placement import Placer
+from mesos_actor.actors.master_parts.scheduling.plans import PlannedStart
+from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.hosts import ChangeMaintenance, MachineId, MaintenanceWindow
 from mesos_actor.protocol.messages.values import Unavailability
 from mesos_actor.testing import InvariantViolation, Run, cluster
-from tests.actors.scheduling.quotas import quota
+from tests.actors.master_parts.scheduling.quotas import quota
 from tests.features.jobs.job_cluster import ask, data_of, submit
 from tests.repetitions import thorough
 from tests.simulation.checks.sharing_scene import set_quotas
@@ -202,7 +202,7 @@ def test_a_task_without_a_limit_idles_the_cluster_only_for_minutes() -> None:
 
 
 def test_a_task_without_a_limit_is_awaited_if_its_owners_tasks_run_that_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("mesos_actor.actors.scheduling.plans.MIN_DOUBTFUL_US", 1_000_000)
+    monkeypatch.setattr("mesos_actor.actors.master_parts.scheduling.plans.MIN_DOUBTFUL_US", 1_000_000)
     queue = Queue("cpus:2")
     queue.job("usual", 20, instances=2, max_running=1)
     queue.sim.run(25)

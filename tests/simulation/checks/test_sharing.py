@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.framework import Framework, command_task, executor_task
-from mesos_actor.actors.scheduling import PreemptionSearch
-from mesos_actor.actors.scheduling.preemption.elastic_victims import ElasticPlanner
-from mesos_actor.actors.scheduling.preemption.victims import VictimPlanner
-from mesos_actor.actors.scheduling.queue.demand import PendingDemand
-from mesos_actor.actors.scheduling.queue.quota_book import Meter
-from mesos_actor.actors.scheduling.state import SchedulingState
-from mesos_actor.actors.sharing import gang_launches as gang_ranks
-from mesos_actor.actors.sharing.gang_launches import GangLaunches
+from mesos_actor.actors.master_parts.scheduling import PreemptionSearch
+from mesos_actor.actors.master_parts.scheduling.preemption.elastic_victims import ElasticPlanner
+from mesos_actor.actors.master_parts.scheduling.preemption.victims import VictimPlanner
+from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDemand
+from mesos_actor.actors.master_parts.scheduling.queue.quota_book import Meter
+from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
+from mesos_actor.actors.master_parts.sharing import gang_launches as gang_ranks
+from mesos_actor.actors.master_parts.sharing.gang_launches import GangLaunches
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import ExecutorId, Role
@@ -27,7 +27,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
-from tests.actors.scheduling.quotas import quota
+from tests.actors.master_parts.scheduling.quotas import quota
 from tests.repetitions import thorough
 from tests.simulation.checks.sharing_scene import Stubborn, outcome, preempted, running, set_quotas, submit
 from tests.simulation.judge.scenes import promises_broken_in

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.scheduling.offers import run
+from mesos_actor.actors.master_parts.scheduling.offers import run
 from mesos_actor.features.jobs.hosting.parents import Parents
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.testing import InvariantViolation
-from tests.actors.scheduling.quotas import quota
+from tests.actors.master_parts.scheduling.quotas import quota
 from tests.features.jobs.job_cluster import ask, outcome, rows, submission
 from tests.repetitions import seeds
 from tests.simulation.checks.elastic_scene import Scene, task

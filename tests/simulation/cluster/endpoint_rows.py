@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.endpoint_list import EndpointList
-from mesos_actor.actors.inspection import endpoints
+from mesos_actor.actors.master_parts.access.visibility import Viewer
+from mesos_actor.actors.master_parts.inspection import endpoints
 from mesos_actor.testing import SimCluster
 
 

@@ -10,14 +10,14 @@ import pytest
 
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.master_parts import offers as offers_part
-from mesos_actor.actors.scheduling.preemption import search
+from mesos_actor.actors.master_parts.scheduling.preemption import search
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.scheduling.quotas import build, quota
+from tests.actors.master_parts.scheduling.quotas import build, quota
 from tests.simulation.checks.sharing_scene import outcome, preempted, running, set_quotas, submit
 from tests.simulation.cluster.competing_teams import among_teams
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.agent_parts.configuration import Configuration
-from mesos_actor.actors.problems import jobs as job_problems
+from mesos_actor.actors.master_parts.problems import jobs as job_problems
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import FrameworkId, OperationId, TaskId

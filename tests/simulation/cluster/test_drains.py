@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.leader_state.entries import AgentEntry
 from mesos_actor.actors.master_parts.membership.maintenance import Drains
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.drain import MovableService
 from mesos_actor.features.jobs.specs.jobs import batch_spec

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.master_parts.membership.maintenance import Drains
-from mesos_actor.actors.sharing.startup_gate import MAX_HOLD_US
+from mesos_actor.actors.master_parts.sharing.startup_gate import MAX_HOLD_US
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
 from tests.features.jobs.job_cluster import instruct, rows, submit
 from tests.simulation.cluster.drain_scene import drain, fail_over, load, uncordon

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.inspection.held_queries import HeldQueries
+from mesos_actor.actors.master_parts.inspection.held_queries import HeldQueries
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.questions import Query

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.access import invitations, job_keys
-from mesos_actor.actors.leader_state.key_table import KeyFiles
-from mesos_actor.actors.problems import members
+from mesos_actor.actors.master_parts.access import invitations, job_keys
+from mesos_actor.actors.master_parts.problems import members
+from mesos_actor.actors.master_parts.state.key_table import KeyFiles
 from mesos_actor.protocol.ids import OperationId, Principal
 from mesos_actor.protocol.keys import LINK_VALID_MS, key_id, secret_digest
 from mesos_actor.protocol.messages.access import Invite, Join, RevokeKeys, SetHttpSecret, SignIn

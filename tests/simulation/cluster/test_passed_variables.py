@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.access import secrets
+from mesos_actor.actors.master_parts.access import secrets
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
 from mesos_actor.protocol.messages.values import FrameworkInfo

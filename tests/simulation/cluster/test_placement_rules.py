@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.scheduling import matching
-from mesos_actor.actors.sharing.host_facts import MasterFacts
+from mesos_actor.actors.master_parts.scheduling import matching
+from mesos_actor.actors.master_parts.sharing.host_facts import MasterFacts
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.scoring import Sites
 from mesos_actor.features.jobs.service.scheduler import Service

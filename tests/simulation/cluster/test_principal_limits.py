@@ -9,10 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor import Executor
-from mesos_actor.actors.access.principal_limits import NO_LIMIT, PrincipalLimits
 from mesos_actor.actors.framework import command_task, executor_task
-from mesos_actor.actors.problems.explanations import _without_names
-from mesos_actor.actors.scheduling import Refusal
+from mesos_actor.actors.master_parts.access.principal_limits import NO_LIMIT, PrincipalLimits
+from mesos_actor.actors.master_parts.problems.explanations import _without_names
+from mesos_actor.actors.master_parts.scheduling import Refusal
 from mesos_actor.protocol.ids import AgentId, ExecutorId, OperationId, Principal, Role
 from mesos_actor.protocol.messages.reload import ApplySettings
 from mesos_actor.protocol.messages.scheduler import Subscribe, Subscribed

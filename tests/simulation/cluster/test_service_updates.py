@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.leader_state.disruption_budget import DisruptionBudget
+from mesos_actor.actors.master_parts.state.disruption_budget import DisruptionBudget
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster

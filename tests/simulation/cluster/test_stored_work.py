@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.built_in_framework import BuiltInFramework
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
-from mesos_actor.actors.leader_state.failures import RESTART_INTENSITY
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.failures import RESTART_INTENSITY
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.protocol import labels
 from mesos_actor.protocol.ids import FrameworkId, OperationId

@@ -12,12 +12,12 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.access import principal_limits
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import recovery
 from mesos_actor.actors.agent_parts.workload import acknowledged_streams
 from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.master_parts import operators, term_metrics
+from mesos_actor.actors.master_parts.access import principal_limits
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.base import Message
@@ -31,7 +31,7 @@ from mesos_actor.protocol.resources.operations import reserve
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.world.commands import Run
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.scheduling.quotas import quota
+from tests.actors.master_parts.scheduling.quotas import quota
 from tests.protocol.access_rules import rule
 from tests.simulation.checks.sharing_scene import Stubborn, preempted, running, set_quotas, submit
 from tests.simulation.cluster.competing_teams import among_teams, set_teams

@@ -13,7 +13,7 @@ from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts.exec_sessions import MAX_SESSIONS_PER_PRINCIPAL, STEPS_PER_CPU
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import command_task, executor_task
-from mesos_actor.actors.leader_state.registry_client import MAX_REQUESTS
+from mesos_actor.actors.master_parts.state.registry_client import MAX_REQUESTS
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess

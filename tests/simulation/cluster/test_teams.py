@@ -11,15 +11,15 @@ from unittest.mock import Mock, patch
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.auditor import Auditor
-from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import client_requests
 from mesos_actor.actors.agent_parts.exec_audit import MAX_HELD
 from mesos_actor.actors.framework import executor_task
-from mesos_actor.actors.leader_state.framework_index import FrameworkIndex
-from mesos_actor.actors.leader_state.secret_store import SecretStore
+from mesos_actor.actors.master_parts.access.auditor import Auditor
+from mesos_actor.actors.master_parts.access.visibility import Viewer
 from mesos_actor.actors.master_parts.launches import Launches
+from mesos_actor.actors.master_parts.state.framework_index import FrameworkIndex
+from mesos_actor.actors.master_parts.state.secret_store import SecretStore
 from mesos_actor.actors.wall_clock import WallClock
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.specs.jobs import batch_spec

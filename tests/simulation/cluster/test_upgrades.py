@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from mesos_actor import Command, Framework, Offer, Resources, Status, Task
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.constraints import parse_constraint
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.hosting.submission import SUBMISSION, Submission, read_state
 from mesos_actor.features.jobs.specs import task_shape

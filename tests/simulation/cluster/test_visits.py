@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.inspection import queries
-from mesos_actor.actors.leader_state.key_table import KeyTable
+from mesos_actor.actors.master_parts.inspection import queries
+from mesos_actor.actors.master_parts.state.key_table import KeyTable
 from mesos_actor.features.jobs.report.builder import ReportBuilder
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.protocol.access import Access

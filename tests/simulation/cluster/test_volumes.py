@@ -10,9 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor import Framework, Launch, Offer, OperationResult, Resources, TaskState, command_task, mount_of
-from mesos_actor.actors import leader_term
 from mesos_actor.actors.agent_parts.agent_resources import AgentResources, VolumeSizes
-from mesos_actor.actors.master_parts import launches
+from mesos_actor.actors.master_parts import launches, leader_term
 from mesos_actor.actors.master_parts import resource_operations as rules
 from mesos_actor.actors.reservations import plans
 from mesos_actor.features.jobs.batch.scheduler import Batch

@@ -12,7 +12,7 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.simulation import recording
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process
 from mesos_actor.testing import SimCluster, cluster, workload
-from tests.actors.problems import listing
+from tests.actors.master_parts.problems import listing
 
 BATCH_KEYS = ("role", "priority", "preemptible", "hold", "nice", "service")
 POOL = {

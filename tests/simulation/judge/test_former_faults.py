@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.scheduling import SchedulerCore
 from mesos_actor.simulation.runs.story import tell_story
 from mesos_actor.testing import BrokenPromise
 from tests.simulation.judge.former_faults import SCENARIOS, copy_loses_its_room, preemptions_in_a_circle

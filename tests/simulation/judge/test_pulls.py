@@ -7,7 +7,7 @@ import pytest
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol import instructions
 from mesos_actor.testing import workload
-from tests.actors.problems import listing
+from tests.actors.master_parts.problems import listing
 from tests.simulation.judge.scenes import batch, hosts, problems, runs_of, service
 
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.framework import Framework, command_task
-from mesos_actor.actors.leader_state.entries import AgentEntry
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.protocol.errors import ConfigError, InternalError, InvalidInput
 from mesos_actor.simulation.drawing.trials import draw_trial
 from mesos_actor.simulation.runs import failure_report as diagram

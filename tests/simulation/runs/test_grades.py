@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.scheduling import SchedulerCore
 from mesos_actor.simulation.runs import fuzzer
 from mesos_actor.simulation.runs.replay import Replay
 from mesos_actor.simulation.runs.trial import Broken, ClusterShape, Trial, TrialRun, play

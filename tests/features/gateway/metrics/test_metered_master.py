@@ -7,10 +7,10 @@ from collections import defaultdict
 import pytest
 
 from mesos_actor import command_task
-from mesos_actor.actors.leader_state.master_process import MasterProcess
 from mesos_actor.actors.master import Master
+from mesos_actor.actors.master_parts.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.state.master_process import MasterProcess
 from mesos_actor.actors.metrics.series import Histogram, series
-from mesos_actor.actors.scheduling import SchedulerCore
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.features.gateway.metrics.metered_master import MeteredMaster
 from mesos_actor.features.mesos_api.master import metrics

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.leader_state.lag import MAX_EXTENSION_US
+from mesos_actor.actors.master_parts.state.lag import MAX_EXTENSION_US
 from mesos_actor.features.jobs.hosting.requests import MAX_UNSTARTED_OF_OWNER
 from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.messages.base import Message

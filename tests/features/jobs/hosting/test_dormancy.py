@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.problems.listing import MAX_EQUAL_JOBS
+from mesos_actor.actors.master_parts.problems.listing import MAX_EQUAL_JOBS
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.features.jobs.hosting.dormancy import DormantJobs
 from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from mesos_actor.actors.leader_state.cluster_state import ClusterState
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.clients import MarkAgentGone

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.authorizer import Authorizer
 from mesos_actor.actors.actor import Context
-from mesos_actor.actors.leader_state.entries import FrameworkEntry
+from mesos_actor.actors.master_parts.access.authorizer import Authorizer
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
 from mesos_actor.features.jobs.hosting.log import JobLog, chunks_of
 from mesos_actor.features.jobs.hosting.processes import MAX_STARTING, SHARED_PROCESSES, SchedulerProcesses

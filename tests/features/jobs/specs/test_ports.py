@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.leader_state.entries import AgentEntry
-from mesos_actor.actors.scheduling import Request
+from mesos_actor.actors.master_parts.scheduling import Request
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.jobs import batch_spec

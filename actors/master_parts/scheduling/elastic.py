@@ -1,0 +1,156 @@
+"""Elastic work: the tasks of a preemptible framework, apart from the minimum that it keeps.
+
+1. Elastic work yields to a role or user that would hold less with its waiting task than the work's own role or user
+   holds now. The two are compared where their paths in the role tree part. Each such step lowers the larger of two
+   shares, so no step can be undone by another. (Kueue: LessThanInitialShare) A service also yields so to its own user.
+2. Past use does not count for that, since it would turn the comparison around with time alone. But it does count in the
+   order of offers. So elastic work passes its turn to those who could take the room back.
+3. Elastic work yields to the replacement of a service's copy, whatever the shares.
+4. Rule 1 never helps a task or gang that is larger than its user's share, and a service never ends. So such a job is
+   **rescued**: a service yields room for one task or gang if the user runs no batch, and fair share puts the user
+   first. Any elastic work does so for an overdue job. If the rescued job is elastic itself, that room is its
+   **foothold**, which other elastic work cannot take back.
+5. Elastic work may use idle guarantees. What it holds counts as free for them, so it takes no room in the quotas from
+   others.
+
+preemption/elastic_victims.py chooses the tasks that yield.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from operator import add, sub
+
+from mesos_actor.actors.master_parts.scheduling.queue.nodes import InnerNode, Node, QueueEntry
+from mesos_actor.actors.master_parts.scheduling.queue.quota_book import QuotaAccount
+from mesos_actor.actors.master_parts.scheduling.queue.role_tree import RoleTree
+from mesos_actor.actors.master_parts.scheduling.queue.trial_quotas import TrialQuotas
+from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
+from mesos_actor.actors.master_parts.scheduling.vectors import Vector
+
+MAX_RIVALS = 32
+"""At each level of the tree, a turn is passed to at most this many roles or users."""
+
+
+def owners_of(job: QueueEntry) -> list[InnerNode]:
+    """The job's roles from the top, and then its user."""
+    owners = []
+    node: InnerNode = job.user
+    while node.parent is not None:
+        owners.append(node)
+        node = node.parent
+    return owners[::-1]
+
+
+def next_size(job: QueueEntry) -> Vector:
+    """What a job with declared demand needs to start anything."""
+    pending = job.pending
+    assert pending is not None
+    if pending.is_gang:
+        return pending.size_of(pending.missing_counts)
+    return pending.smallest()
+
+
+def share_with_next(tree: RoleTree, owner: Node, job: QueueEntry) -> int:
+    """The present share of one of the job's owners, if the job started its next task."""
+    if job.pending is None:
+        return tree.present_share(owner, owner.amounts)
+    return tree.present_share(owner, map(add, owner.amounts, next_size(job)))
+
+
+def poorer_rivals(tree: RoleTree, job: QueueEntry) -> Iterator[tuple[InnerNode, int]]:
+    """Yield the competing roles and users that hold less than the job's would, each with the latter's share."""
+    for owner in owners_of(job):
+        assert owner.parent is not None
+        share = share_with_next(tree, owner, job)
+        for _, _, _, rival in owner.parent.order[:MAX_RIVALS]:
+            if rival is not owner and isinstance(rival, InnerNode) and tree.present_share(rival, rival.amounts) < share:
+                yield rival, share
+
+
+def is_rescue_due(state: SchedulingState, job: QueueEntry, now_us: int) -> bool:
+    """Whether the job has waited so long that rule 4 holds whatever the shares.
+
+    The wait is that after which a job is overdue. But a rescue kills tasks, so a user's queue gets only one in each
+    such period. Otherwise a long queue would take all elastic room for good.
+    """
+    since_us = job.waits_since_us
+    if job.preferences.is_queued:
+        since_us = max(since_us, job.user.queue.rescued_us)
+    return 0 < state.overdue_after_us <= now_us - since_us
+
+
+def is_owed(job: QueueEntry) -> bool:
+    """Whether one of the job's roles is below its guarantee."""
+    return job.account is not None and any(account.is_owed() for account in job.account.chain)
+
+
+def has_guarantee(job: QueueEntry) -> bool:
+    """Whether one of the job's roles has a guarantee."""
+    return job.account is not None and any(account.guaranteed for account in job.account.chain)
+
+
+def may_lend(state: SchedulingState) -> bool:
+    """Only declared demand can take a guarantee back, so none is lent while another framework may want its own."""
+    return not any(map(has_guarantee, state.undeclared))
+
+
+def count_elastic_work(state: SchedulingState) -> None:
+    """Find the jobs that have their minimum, and count what they hold beyond it as free for the guarantees."""
+    book = state.book
+    is_lending = book is not None and bool(book.guaranteed) and may_lend(state)
+    surpluses: dict[QueueEntry, Vector] = {}
+    for job in state.preemptible_jobs():
+        minimum = state.facts.minimum_held(job)
+        job.is_elastic = minimum is not None
+        job.borrows_guarantees = job.is_elastic and is_lending
+        if job.pending is not None and job.pending.has_workers:  # their minimum would not yield
+            job.borrows_guarantees = False
+        if minimum is not None and is_lending and job.holds:
+            surpluses[job] = tuple(map(sub, job.amounts, state.kinds.vector(minimum)))
+
+    if book is not None:
+        _deduct_unusable(state, surpluses)
+        state.surpluses = surpluses
+        count_reclaimable(state)
+
+
+def _deduct_unusable(state: SchedulingState, surpluses: dict[QueueEntry, Vector]) -> None:
+    """Neither a reservation nor a closed host would serve another role's guarantee."""
+    if not surpluses:
+        return
+
+    for host in state.hosts.values():
+        if host.is_plain and host.active:
+            continue
+        for job in filter(surpluses.__contains__, host.taken):
+            unusable, _ = host.taken[job]
+            if host.active:
+                unusable -= unusable.unreserved()
+            surpluses[job] = tuple(map(sub, surpluses[job], state.kinds.vector(unusable)))
+
+
+def count_reclaimable(state: SchedulingState, plan: TrialQuotas | None = None) -> None:
+    """Note what elastic work would free for guarantees: in the real accounts, or else in those of a plan.
+
+    Work within its own role's guarantee frees nothing for others. Only the meters know how guarantees add up, so
+    the surpluses are taken off copies of them.
+    """
+
+    def counted(account: QuotaAccount) -> QuotaAccount:
+        return account if plan is None else plan.copy_of(account)
+
+    if state.book is None:
+        return
+    root = counted(state.book.root)
+    if not state.surpluses and not any(meter.reclaimable for meter in root.meters):
+        return
+
+    trial = TrialQuotas(state.kinds.zero)
+    for job, surplus in state.surpluses.items():
+        assert job.account is not None
+        trial.copy_of(counted(job.account)).charge(tuple(max(0, amount) for amount in surplus), -1)
+
+    for meter, without_surplus in zip(root.meters, trial.copy_of(root).meters, strict=True):
+        reclaimable = meter.load - without_surplus.load
+        meter.add_reclaimable(reclaimable - meter.reclaimable)

@@ -1,0 +1,183 @@
+"""What only the master knows of hosts and tasks. The master's answers are in sharing/host_facts.py."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from typing import Literal
+
+import msgspec
+
+from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.master_parts.scheduling.request import HostSpec, Window
+from mesos_actor.actors.master_parts.scheduling.room import Load
+from mesos_actor.protocol.ids import Address, AgentId
+from mesos_actor.protocol.messages.values import AgentInfo, Demand
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
+from mesos_actor.protocol.resources.ranges import Ranges
+
+
+class Occupant(msgspec.Struct, eq=False):
+    """Something that holds room on a host."""
+
+    job: QueueEntry
+    kind: Literal["task", "executor", "offer", "kept", "claim"]
+    """A task includes its sidecars. `kept` is the room of a service's copy that is down (kept_rooms.py).
+    `claim` is the room for which a job has preempted; only a timeline has those, and no quota counts them."""
+    resources: Resources
+    load: Load
+    since_us: int = 0
+    """When it began to run."""
+    time_limit_us: int = 0
+    """0: none."""
+    runs_until_stopped: bool = False
+    is_ending: bool = False
+    """Whether somebody has asked for it to be killed."""
+    is_preempted: bool = False
+    """Whether the cluster is taking its room away, or it is a stopping copy of a scaling service. It ends soon."""
+    is_victim: bool = False
+    """Whether a preemption has asked for it to be killed."""
+    number: int = 0
+    """A later task has a higher one."""
+    subject: Hashable = None
+    """The master's entry of the task or executor."""
+
+
+class Cost(enum.IntEnum):
+    """What the end of a victim costs its owner. A preemption takes a dearer one only if the cheaper are not enough."""
+
+    BATCH = enum.auto()
+    """Anything but the room of a service's copy."""
+    SPARE_COPY = enum.auto()
+    NEEDED_COPY = enum.auto()
+    """Without this copy, its service is below its minimum."""
+
+
+class VictimCosts:
+    """The costs within one plan. Only the master knows minimums (sharing/victim_costs.py)."""
+
+    def of(self, occupant: Occupant) -> Cost:
+        """Return the cost of this victim, after those that the plan has taken."""
+        is_copy = occupant.job.preferences.is_service and occupant.kind != "offer" and not occupant.is_ending
+        return Cost.SPARE_COPY if is_copy else Cost.BATCH
+
+    def mark(self, occupant: Occupant, *, is_taken: bool) -> None:
+        """Count a victim as stopped, or as running again."""
+
+
+class HostFacts:
+    """The facts of a scheduler core that has no master, as in a unit test: no task runs, and no host goes away."""
+
+    def may_kill_for_team(self, principal: str) -> bool:
+        """Whether the principal may end the work of the other users of its roles."""
+        return False
+
+    def granting_role(self, principal: str, role: str) -> str:
+        """The role that the operator has given the principal, and that includes `role`; or else `role` itself."""
+        return role
+
+    def are_roles_teams(self) -> bool:
+        """Whether only the members of a team can use its role."""
+        return False
+
+    # -- hosts
+
+    def spec(self, agent_id: AgentId, total: Resources, attributes: Attributes) -> HostSpec:
+        """Return what the host is."""
+        return HostSpec.of(agent_id, AgentInfo(agent_id, Address(""), total, attributes))
+
+    def windows(self, agent_id: AgentId) -> Sequence[Window]:
+        """Return the host's scheduled maintenance, and its end if it has one."""
+        return ()
+
+    def ephemeral_hosts(self) -> Collection[AgentId]:
+        """Return the hosts that will go away."""
+        return ()
+
+    def roles_past_cordon(self, agent_id: AgentId) -> Collection[str]:
+        """Return the roles whose tasks may start on this inactive host, if they borrow a volume there."""
+        return ()
+
+    def exclusive_hosts(self) -> Collection[AgentId]:
+        """Return the hosts for which `has_exclusive_task` may be true."""
+        return ()
+
+    def has_exclusive_task(self, agent_id: AgentId) -> bool:
+        """Whether a task there must stay alone."""
+        return False
+
+    def has_suspects(self) -> bool:
+        """Whether `is_suspect` may hold for any host."""
+        return False
+
+    def is_suspect(self, job: QueueEntry, agent_id: AgentId) -> bool:
+        """Whether the host's last tasks have failed, or its disk is slow, so that the job should prefer any other."""
+        return False
+
+    def is_withheld(self, job: QueueEntry, agent_id: AgentId) -> bool:
+        """Whether the master passes no offer of the host on to the job, because the job's tasks fail there."""
+        return False
+
+    def has_declined(self, job: QueueEntry, agent_id: AgentId) -> bool:
+        """Whether the job gave a reason when it last declined an offer of the host."""
+        return False
+
+    def is_recovering(self, now_us: int) -> bool:
+        """Whether a new leader still waits for agents to report."""
+        return False
+
+    # -- tasks
+
+    def occupants(self, agent_id: AgentId) -> list[Occupant]:
+        """Return the host's tasks and executors that hold resources. This visits every task of the host."""
+        return []
+
+    def victim_costs(self, now_us: int, *, is_elastic: bool) -> VictimCosts:
+        """Return the costs for a new plan, which may take only elastic tasks or any."""
+        return VictimCosts()
+
+    def revision(self, agent_id: AgentId) -> int:
+        """Return a number that changes whenever `occupants` may have."""
+        return 0
+
+    def ending_with_driver(self, task: Occupant) -> Occupant:
+        """Return a worker with the start and the time limit of its driver's task, and any other task as it is."""
+        return task
+
+    def used(self, job: QueueEntry, agent_id: AgentId) -> Resources:
+        """Return what the job's tasks and executors hold on the host."""
+        return Resources()
+
+    def unlisted_ports_in_use(self, agent_id: AgentId) -> Ranges:
+        """Return the ports that tasks have taken outside the host's resources."""
+        return ()
+
+    def peers(self, job: QueueEntry, demand: Demand) -> Iterable[tuple[AgentId, Occupant]]:
+        """Return the job's running tasks that the demand's relations count, each with its host."""
+        return ()
+
+    def uncut_lasting_offers(self) -> Iterable[Resources]:
+        """Return what services and declared demands have on offer of lasting hosts, unless it is cut to their tasks."""
+        return ()
+
+    def longest_run_us(self, principal: str) -> int:
+        """Return how long the longest of the principal's tasks has run that have finished under this leader."""
+        return 0
+
+    def offers(self) -> Iterable[tuple[QueueEntry, Resources]]:
+        """Return all unanswered offers, each with its job."""
+        return ()
+
+    def offered_by_role(self, roles: Collection[str]) -> Mapping[str, Mapping[str, int]]:
+        """Return, for each of these roles, the thousandths of each kind that it consumes only by unanswered offers."""
+        return {role: {} for role in roles}
+
+    # -- elastic work
+
+    def minimum_held(self, job: QueueEntry) -> Resources | None:
+        """Return what the tasks hold that a preemptible job keeps; None while it has fewer."""
+        return Resources()
+
+    def unyielding_tasks(self, job: QueueEntry) -> Collection[Hashable]:
+        """Return the `Occupant.subject` of each task of a preemptible job that never yields for fair share."""
+        return ()

@@ -1,0 +1,70 @@
+"""A driver and its workers: frameworks of one user that start as one gang.
+
+The driver declares the whole gang, so it waits, is planned and preempts like any other. The parts that it has declared
+`for_workers` are then offered to those, in the same run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from mesos_actor.actors.master_parts.scheduling.host import only_ports, trimmed
+from mesos_actor.actors.master_parts.scheduling.offers.placement import HostAllocation
+from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDemand
+from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
+from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
+from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.resources.bundle import Resources
+
+
+def workers_of(state: SchedulingState, driver: QueueEntry) -> Iterator[QueueEntry]:
+    """Anybody can name a driver, so only the frameworks of its own user and role count."""
+    for framework_id in state.workers.get(driver.framework_id, ()):
+        workers = state.frameworks[framework_id].jobs.get(driver.role)
+        if workers is not None and workers.user is driver.user:
+            yield workers
+
+
+def awaits_workers(state: SchedulingState, job: QueueEntry) -> bool:
+    """Whether it is a driver whose workers cannot take an offer, or still run for its last attempt."""
+    if job.framework_id not in state.workers:
+        return False
+    return any(
+        workers.holds or not state.frameworks[workers.framework_id].is_active for workers in workers_of(state, job)
+    )
+
+
+def divide(
+    state: SchedulingState, driver: QueueEntry, part: HostAllocation
+) -> Iterator[tuple[QueueEntry, HostAllocation]]:
+    """Yield who gets what of a part of the driver's gang. The room of workers that were cancelled stays free."""
+    pending = driver.pending
+    assert pending is not None
+    known = {workers.framework_id: workers for workers in workers_of(state, driver)}
+    rest, _ = part.bundle
+    own_counts = list(part.counts)
+    for position, (demand, count) in enumerate(zip(pending.demands, part.counts, strict=True)):
+        if not (demand.for_workers and count):
+            continue
+
+        own_counts[position] = 0
+        size = pending.size_of([count if other == position else 0 for other in range(len(own_counts))])
+        scalars = Resources(tuple(entry for entry in rest if entry.scalar and entry.is_general))
+        resources, vector = trimmed((scalars, state.kinds.vector(scalars)), size, state.kinds)
+        resources += only_ports(rest, demand.shape.ranges("ports"))
+        resources += _lowest_ports(rest - resources, count * demand.picked_ports, pending)
+        rest -= resources
+        if resources and demand.for_workers in known:
+            yield known[demand.for_workers], HostAllocation(part.host, (resources, vector))
+
+    if rest and any(own_counts):
+        yield driver, HostAllocation(part.host, (rest, state.kinds.vector(rest)), own_counts)
+
+
+def _lowest_ports(resources: Resources, count: int, pending: PendingDemand) -> Resources:
+    """Pick ports that no task of the gang needs as a fixed one."""
+    free_ports = resources.ranges("ports")
+    for request in pending.requests:
+        free_ports = ranges.subtract(free_ports, request.fixed_ports)
+    chosen = ranges.lowest(free_ports, count) if count else None
+    return only_ports(resources, chosen or ())

@@ -1,0 +1,232 @@
+"""A job's remaining demand: its declared tasks, minus those that were launched or fit in its unanswered offers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from hashlib import blake2b
+from operator import add, sub
+
+import msgspec
+from msgspec.structs import replace
+
+from mesos_actor.actors.master_parts.scheduling.matching import MatchingHosts
+from mesos_actor.actors.master_parts.scheduling.request import Need, Request
+from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector, contains, count_fitting
+from mesos_actor.protocol.ids import AgentId, FrameworkId
+from mesos_actor.protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_SHAPES_PER_ROLE
+from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.validation.time_limits import FREE_GRACE_MS
+
+UNLIMITED_BATCH_US = 24 * 3600 * 1_000_000
+"""How long a batch's task without a time limit is taken to run."""
+
+
+class Preferences(msgspec.Struct, frozen=True):
+    """Whose a framework is, and how it takes its turns."""
+
+    principal: str = ""
+    priority: int = 0
+    nice: int = 0
+    takes_revocable: bool = False
+    is_queued: bool = False
+    """Whether it waits in its user's job queue. Any other framework shares with that queue by DRF."""
+    always_declares: bool = False
+    """Whether it is of a kind that declares its demand, and so needs no offer before."""
+    is_service: bool = False
+    is_on_every_host: bool = False
+    port_owner: str = ""
+    """The name under which ports are kept for the job; see `Host.given_ports`."""
+    may_use_unlisted_ports: bool = False
+    """Whether its fixed ports may lie outside a host's resources."""
+    min_tasks: int | None = None
+    """If it is preemptible, how many of its tasks never yield."""
+    driver: FrameworkId = FrameworkId("")
+    """The framework whose workers it runs (offers/workers.py)."""
+
+
+def _without_repetition(demand: Demand) -> Demand:
+    """The demand with at most MAX_DEMAND_CONSTRAINTS, which limits only the different ones."""
+    if len(demand.constraints) <= MAX_DEMAND_CONSTRAINTS:
+        return demand
+    return replace(demand, constraints=tuple(dict.fromkeys(demand.constraints)))
+
+
+def _longest_stay_ms(demand: Demand) -> int:
+    if not demand.time_limit_ms:
+        return 0
+    return demand.time_limit_ms + max(0, demand.kill_grace_ms - FREE_GRACE_MS)
+
+
+def _signature(demands: Sequence[Demand], preferences: Preferences) -> str:
+    needs = [demand if demand.gang else replace(demand, count=1) for demand in demands]
+    has_fixed_ports = any(demand.shape.ranges("ports") for demand in demands)
+    rights = has_fixed_ports and preferences.may_use_unlisted_ports
+
+    # A service may have ports that are closed to others, so their searches tell nothing about its own.
+    has_ports = has_fixed_ports or any(demand.picked_ports for demand in demands)
+    owner = preferences.port_owner if has_ports and preferences.is_service else ""
+    return blake2b(msgspec.msgpack.encode((needs, rights, owner)), digest_size=16).hexdigest()
+
+
+class PendingDemand:
+    """The demand of one framework in one role."""
+
+    def __init__(
+        self, demands: Sequence[Demand], kinds: Kinds, preferences: Preferences, matching: MatchingHosts
+    ) -> None:
+        self._kinds = kinds
+        self._matching = matching
+        self.demands = [_without_repetition(demand) for demand in demands if demand.count > 0][:MAX_SHAPES_PER_ROLE]
+        self.is_gang = any(demand.gang for demand in self.demands)
+        self.has_workers = self.is_gang and any(demand.for_workers for demand in self.demands)
+        self.is_exclusive = bool(self.demands) and all(demand.exclusive for demand in self.demands)
+        self.borrows_volumes = any(demand.borrows_volumes for demand in self.demands)
+        self.is_packed = all(demand.pack for demand in self.demands)
+        self.is_exact = self.is_gang or (self.is_packed and not any(demand.spread for demand in self.demands))
+        """Whether its offers are cut to its tasks."""
+
+        limits_ms = [_longest_stay_ms(demand) for demand in self.demands]
+        self.time_limit_us = max(limits_ms, default=0) * 1_000 if all(limits_ms) else 0
+        """The longest, because the framework may use an offer for any of its tasks. 0: one has no limit."""
+        self.use_preferences(preferences)
+
+        self.conditions = tuple(dict.fromkeys(rule for request in self._requests for rule in request.conditions))
+        """The different constraints of all its demands."""
+        self.constraint_count = sum(len(demand.constraints) for demand in self.demands)
+        self.has_ports = any(request.has_ports for request in self._requests)
+        """Whether a task is known to need ports."""
+        self.needs_ports = not self.is_packed or self.has_ports or any(demand.needs_ports for demand in self.demands)
+        """Whether its offers must have the host's ports."""
+        self.answered_with_filter: dict[AgentId, None] = {}
+        """The hosts on which it has returned any part of an offer with a filter."""
+        self.declined_until_us: dict[AgentId, int] = {}
+        """The hosts that it has declined, and until when no start is planned on them."""
+        self._missing = [demand.count for demand in self.demands]
+        """Tasks of each shape that no offer covers yet; negative if more were launched than an offer was made for."""
+        self._offered: dict[AgentId, list[int]] = {}
+
+    def use_preferences(self, preferences: Preferences) -> None:
+        """Make the requests for a job with these preferences, and for the present kinds of resources."""
+        self._preferences = preferences
+        self.signature = _signature(self.demands, preferences)
+        """Equal for demands that fit in the same places."""
+
+        # A service moves when its host is drained, and other frameworks find the maintenance in their offers.
+        stay_us = self.time_limit_us
+        if not stay_us and preferences.always_declares:
+            stay_us = UNLIMITED_BATCH_US
+
+        self._kind_count = len(self._kinds.zero)
+        self._requests = [
+            Request.of(
+                demand,
+                self._kinds,
+                stay_us=stay_us,
+                is_on_every_host=preferences.is_on_every_host,
+                may_use_unlisted_ports=preferences.may_use_unlisted_ports,
+                matching=self._matching,
+            )
+            for demand in self.demands
+        ]
+
+    @property
+    def requests(self) -> list[Request]:
+        """One for each of `demands`."""
+        if len(self._kinds.zero) != self._kind_count:
+            self.use_preferences(self._preferences)
+        return self._requests
+
+    @property
+    def is_met(self) -> bool:
+        """Whether nothing more needs to be offered."""
+        return all(missing <= 0 for missing in self._missing)
+
+    @property
+    def is_untouched(self) -> bool:
+        """Whether no task is launched or covered by an offer."""
+        return all(missing == demand.count for missing, demand in zip(self._missing, self.demands, strict=True))
+
+    @property
+    def missing_counts(self) -> list[int]:
+        """For each demand, how many tasks are neither launched nor covered by an offer."""
+        return [max(0, missing) for missing in self._missing]
+
+    @property
+    def replacement_counts(self) -> list[int]:
+        """For each demand, how many of the missing tasks replace copies of a service."""
+        return [
+            max(0, missing - demand.spare) if demand.is_replacement and self._preferences.is_service else 0
+            for demand, missing in zip(self.demands, self._missing, strict=True)
+        ]
+
+    @property
+    def offered_counts(self) -> Mapping[AgentId, list[int]]:
+        """For each host with unanswered offers, how many tasks of each shape they cover."""
+        return self._offered
+
+    def missing(self) -> list[Need]:
+        """Return the tasks that are missing. Spare ones, which only ask for a choice of hosts, are left out."""
+        return [
+            Need(request, missing - request.demand.spare)
+            for request, missing in zip(self.requests, self._missing, strict=True)
+            if missing > request.demand.spare
+        ]
+
+    def size_of(self, counts: Sequence[int]) -> Vector:
+        """Return the scalars of this many tasks of each shape."""
+        size = self._kinds.zero
+        for request, count in zip(self.requests, counts, strict=True):
+            if count:
+                size = tuple([total + count * amount for total, amount in zip(size, request.shape, strict=True)])
+        return size
+
+    def is_large_enough(self, vector: Vector) -> bool:
+        """Whether `vector` has the scalars of a missing task. This quick test spares most calls of `fit`."""
+        for request, missing in zip(self.requests, self._missing, strict=True):
+            if missing > 0 and contains(vector, request.shape):
+                return True
+        return False
+
+    def smallest(self) -> Vector:
+        """Return the smallest shape of which a task is missing; zeros if none is."""
+        return min((need.request.shape for need in self.missing()), default=self._kinds.zero)
+
+    def cover(self, agent: AgentId, vector: Vector, counts: list[int] | None = None) -> None:
+        """Record an offer of `vector` on `agent`, for `counts` tasks of each shape or else for as many as it holds."""
+        if not counts:
+            pairs = zip(self.demands, self.missing_counts, strict=True)
+            counts = self._divide(vector, [min(missing, 1) if demand.spread else missing for demand, missing in pairs])
+
+        self._missing = list(map(sub, self._missing, counts))
+        earlier = self._offered.get(agent)
+        self._offered[agent] = counts if earlier is None else list(map(add, earlier, counts))
+
+    def launched(self, agent: AgentId, vector: Vector) -> None:
+        """Record that `vector` of the offers on `agent` is in use. Tasks that it does not hold are missing again."""
+        offered = self._offered.get(agent)
+        if offered is None:
+            return
+
+        limits = []
+        for demand, count in zip(self.demands, offered, strict=True):
+            # With `spread`, one task was expected on this host, but all may have been launched here.
+            limits.append(demand.count if demand.spread and not demand.exclusive else count)
+
+        self.uncover(agent)
+        self._missing = list(map(sub, self._missing, self._divide(vector, limits)))
+
+    def uncover(self, agent: AgentId) -> None:
+        """Record that the offers on `agent` were returned."""
+        offered = self._offered.pop(agent, None)
+        if offered is not None:
+            self._missing = list(map(add, self._missing, offered))
+
+    def _divide(self, vector: Vector, limits: list[int]) -> list[int]:
+        """Guess how many tasks of each shape `vector` stands for: the earlier shapes first, each up to its limit."""
+        counts = []
+        for request, limit in zip(self.requests, limits, strict=True):
+            count = count_fitting(vector, request.shape, limit)
+            counts.append(count)
+            if count and len(limits) > 1:
+                vector = tuple([left - count * amount for left, amount in zip(vector, request.shape, strict=True)])
+        return counts

@@ -1,0 +1,138 @@
+"""Keeps the room of a service's copy from the moment it ends (scheduling/kept_rooms.py).
+
+The service's scheduler decides which rooms are kept, and stores that in its log. But the master would offer a copy's
+resources to the queue before the scheduler has heard of the copy's end. So the master keeps the room of every ended
+task of a service, until the scheduler has acknowledged that end and said what it wants.
+
+Nothing here is persisted. An agent reports every end that is not acknowledged, so a new leader keeps those rooms too,
+also after a reboot of the whole cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from mesos_actor.actors.actor import SECOND_US, Context
+from mesos_actor.actors.composition import on_event, timer
+from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.master_parts.state.entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
+from mesos_actor.protocol.ids import FrameworkId, TaskId, is_sidecar
+from mesos_actor.protocol.messages.values import KeptRoom
+from mesos_actor.protocol.ownership import DRAIN, PREEMPTION
+from mesos_actor.protocol.task_state import TaskState
+
+CHECK_US = SECOND_US
+ANSWER_CHECKS = 2
+"""A connected scheduler that has acknowledged an end says within so many checks which rooms it wants."""
+MAX_CHECKS = 120
+"""The room of an ended task is kept for at most so many checks, if its scheduler is away or stuck."""
+
+
+class _End(msgspec.Struct):
+    room: KeptRoom
+    checks: int = 0
+    checks_since_heard: int = 0
+
+
+class _Service(msgspec.Struct):
+    declared: Sequence[KeptRoom] = ()
+    declared_ends: set[TaskId] = set()
+    ends: dict[TaskEntry, _End] = {}
+    moving: Sequence[KeptRoom] = ()
+
+
+class EndedCopies(TermPart):
+    """Has a timer only while a scheduler has not answered an end."""
+
+    def __init__(self, tables: TermTables, offers: Offers) -> None:
+        super().__init__(tables)
+        self._offers = offers
+        self._services: dict[FrameworkId, _Service] = {}
+        self._has_ends = False
+
+    @on_event("copy_ended")
+    def keep_room_of(self, task: TaskEntry) -> None:
+        """Keep the room of a task that has just ended, unless the cluster itself has taken that room away."""
+        has_done_its_part = is_sidecar(task.task_id) and task.state is TaskState.FINISHED
+        if has_done_its_part or task.killed_by in (PREEMPTION, DRAIN):
+            return
+
+        service = self._services.setdefault(task.framework_id, _Service())
+        if _main_task_of(task) in service.declared_ends:
+            return
+
+        room = KeptRoom(task.agent_id, task.room())
+        service.ends[task] = _End(room)
+        self._has_ends = True
+        self.scheduling.keep_further_room(task.framework_id, room)
+
+    @on_event("rooms_declared")
+    def use_declared_rooms(self, _ctx: Context, framework: FrameworkEntry, rooms: Sequence[KeptRoom]) -> None:
+        """Keep the rooms that the scheduler has declared, in place of those of the ends that it has heard of."""
+        service = self._services.setdefault(framework.framework_id, _Service())
+        service.declared = [room for room in rooms if not room.resources.error()]
+        service.declared_ends = {room.ended_task for room in service.declared}
+        for task in list(service.ends):
+            if _main_task_of(task) in service.declared_ends or _is_heard(framework, task):
+                del service.ends[task]
+        self._apply(framework.framework_id, service)
+
+    def keep_for_moves(self, ctx: Context, framework_id: FrameworkId, rooms: Sequence[KeptRoom]) -> None:
+        """Keep these rooms too, on the hosts to which the service's volumes are moving."""
+        service = self._services.setdefault(framework_id, _Service())
+        service.moving = rooms
+        self._apply(framework_id, service)
+        self._offers.schedule_allocation(ctx)
+
+    def _apply(self, framework_id: FrameworkId, service: _Service) -> None:
+        self.cluster.flush()
+        rooms = [*service.declared, *service.moving, *(end.room for end in service.ends.values())]
+        self.scheduling.keep_rooms(framework_id, rooms)
+        if not rooms:
+            del self._services[framework_id]
+
+    @on_event("allocated")
+    def _schedule_check(self, ctx: Context) -> None:
+        if self._has_ends:
+            self.timers.arm(ctx, "ended-copies", CHECK_US)
+
+    @timer("ended-copies")
+    def check(self, ctx: Context, _rest: str) -> None:
+        """Give up the rooms about which their schedulers have said nothing in time."""
+        for framework_id, service in list(self._services.items()):
+            framework = self.cluster.frameworks.get(framework_id)
+            if framework is None:
+                del self._services[framework_id]
+                continue
+
+            expired = [task for task, end in service.ends.items() if _has_expired(framework, task, end)]
+            for task in expired:
+                del service.ends[task]
+            if expired:
+                self._apply(framework_id, service)
+                self._offers.schedule_allocation(ctx)
+
+        self._has_ends = any(service.ends for service in self._services.values())
+        self._schedule_check(ctx)
+
+
+def _has_expired(framework: FrameworkEntry, task: TaskEntry, end: _End) -> bool:
+    """Count one check."""
+    end.checks += 1
+    if framework.connected and _is_heard(framework, task):
+        end.checks_since_heard += 1
+    return end.checks >= MAX_CHECKS or end.checks_since_heard >= ANSWER_CHECKS
+
+
+def _is_heard(framework: FrameworkEntry, task: TaskEntry) -> bool:
+    """Whether the scheduler has acknowledged the end of the task's copy. A sidecar may end before its main task."""
+    if framework.tasks.get(task.task_id) is task:
+        return False
+    return not is_sidecar(task.task_id) or _main_task_of(task) not in framework.tasks
+
+
+def _main_task_of(task: TaskEntry) -> TaskId:
+    return TaskId(task.task_id.partition(":")[0])

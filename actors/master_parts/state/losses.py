@@ -1,0 +1,31 @@
+"""What the removal of a host would destroy. An order to remove it must name each such thing."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
+from mesos_actor.protocol.messages.hosts import ALL_VOLUMES, RESULTS
+from mesos_actor.protocol.messages.registry import AgentRecord
+
+
+def volumes_at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str]) -> dict[str, str]:
+    """Return the name and a description of each of the agent's volumes whose loss is not accepted."""
+    if agent.info.ephemeral or ALL_VOLUMES in accepted:
+        return {}
+
+    volumes = agent.volumes if isinstance(agent, AgentRecord) else agent.recorded_volumes()
+    if volumes is None:
+        return {ALL_VOLUMES: "any volumes on it, of which this leader has no list"}
+    return {name: f"the volume {name} of role {role}" for role, name in volumes if name not in accepted}
+
+
+def at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str]) -> dict[str, str]:
+    """Like `volumes_at_stake`, with its unsaved results. Those of an unreachable agent are not known."""
+    losses = volumes_at_stake(agent, accepted)
+    if isinstance(agent, AgentEntry) and RESULTS not in accepted:
+        if agent.save_problem:
+            losses[RESULTS] = f"the output files of {agent.save_problem}"
+        elif agent.has_unsaved_results and not agent.drained:
+            losses[RESULTS] = "output files that a drain would save"
+    return losses

@@ -1,16 +1,22 @@
-"""Restores the links in mesos_actor/ before a build. All settings are in setup.cfg.
+"""Builds the whole package also where the links in mesos_actor/ are not links. All settings are in setup.cfg.
 
-pip unpacks each link of a ZIP archive as a text file, and would then install a package without its folders.
+A ZIP archive, or a checkout in a folder that cannot hold links, has a text file in place of each link. setuptools would
+then build a package without its folders, so this script names the real folders. It changes no file of the checkout.
 """
 
 from pathlib import Path
 
-from setuptools import setup
+from setuptools import find_packages, setup
 
-for entry in Path("mesos_actor").iterdir():
-    source_folder = Path(entry.name)
-    if entry.is_file() and source_folder.is_dir():
-        entry.unlink()
-        entry.symlink_to(".." / source_folder, target_is_directory=True)
+FOLDERS = ("protocol", "actors", "transport", "runtime", "isolation", "raft", "features", "simulation", "apps")
 
-setup()
+if all(Path("mesos_actor", folder, "__init__.py").is_file() for folder in FOLDERS):
+    setup()
+elif missing := [folder for folder in FOLDERS if not Path(folder, "__init__.py").is_file()]:
+    raise SystemExit(f"This copy of mesos-actor's source lacks the folder {missing[0]}/. Download the source again.")
+else:
+    found = find_packages(include=[pattern for folder in FOLDERS for pattern in (folder, f"{folder}.*")])
+    setup(
+        packages=["mesos_actor", *(f"mesos_actor.{package}" for package in found)],
+        package_dir={f"mesos_actor.{folder}": folder for folder in FOLDERS},
+    )

@@ -5,12 +5,15 @@ A feature is pure, like `actors/`, except for its `shell/`. It may import the fe
     gateway       the HTTP server, and a copy of the leader's state to answer from
     jobs          batches, services and cron jobs
     history       ended tasks and usage, in SQLite
+    curves        samples of a task's memory and CPU over time
+    results       copies of results and workdirs on the masters, so that these files outlive their host
+    pools         hosts that are rented from a provider when work waits, and returned when they are idle
     page          the web page
     mesos_api     Apache Mesos' HTTP APIs and native drivers
+    job_client    submits jobs, waits for them and fetches their results, for the command line and for Python
     calls         `ClusterExecutor`: Python functions
     user_actors   `Actor`: users' own actors
     commands      `Commands`: single commands as futures
-    job_client    submits jobs, waits for them and fetches their results, for the command line and for Python
     dns           names of services
     pmi           makes an MPI world of a gang or a step
     slurm         `sbatch`, `srun` and Slurm's other commands

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import functools
+import re
 import subprocess
 import sys
 from graphlib import CycleError, TopologicalSorter
@@ -11,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor import features
 from mesos_actor.apps.cli.commands import COMMANDS
 from tests.structure.sources import ROOT, modules, nodes, tree
 
@@ -27,24 +29,8 @@ MAY_IMPORT = {
 }
 """The source folders, lowest first, each with those that it may import. The kernel is all before `features`."""
 
-FEATURES = (
-    "gateway",
-    "jobs",
-    "history",
-    "curves",
-    "results",
-    "pools",
-    "page",
-    "mesos_api",
-    "job_client",
-    "calls",
-    "user_actors",
-    "commands",
-    "dns",
-    "pmi",
-    "slurm",
-)
-"""The features, lowest first. Each may import those before it."""
+FEATURES = tuple(re.findall(r"^    (\w+)  ", features.__doc__ or "", re.MULTILINE))
+"""The features in the map of features/__init__.py, lowest first. Each may import those before it."""
 
 PURE_STANDARD_LIBRARY = {
     "__future__",

@@ -86,7 +86,7 @@ ASK_TIMER = "ask-registry"
 LOAD_TIMER = "load-term"
 LOAD_STEPS = 400
 LOAD_PAUSE_US = 1_000
-"""A long queue is loaded in portions. In one turn it would hold up Raft's heartbeats, and each leader be deposed."""
+"""A long queue is loaded in chunks. In one turn it would hold up Raft's heartbeats, and each leader be deposed."""
 MAX_DEFERRED = 1_000
 
 _DEFERRED = (ApplySettings, KeysChanged, ReportCondition, Followers)
@@ -106,7 +106,7 @@ class _Loading:
         self._steps = term.load(self.ctx, message)
 
     def proceed(self, now_us: int) -> bool:
-        """Load the next portion. Returns whether it was the last."""
+        """Load the next chunk. Returns whether it was the last."""
         self.ctx.now_us = now_us
         return len(list(islice(self._steps, LOAD_STEPS))) < LOAD_STEPS
 

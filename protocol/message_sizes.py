@@ -17,7 +17,7 @@ MAX_TASKS_BYTES = MAX_ACCEPT_BYTES - (64 << 10)
 
 MAX_TASKS_PER_ACCEPT = 1_000
 """Limit on tasks per `Accept` of the built-in frameworks; the remaining resources are offered again shortly. The master
-accepts more, in portions: see actors/master_parts/launches.py."""
+accepts more, in chunks: see actors/master_parts/launches.py."""
 
 MAX_ORDER_BYTES = (16 << 20) - (64 << 10)
 """Size limit of all other messages; leaves room for the envelope and for data that the master adds."""

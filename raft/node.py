@@ -311,7 +311,7 @@ class RegistryPort:
 
     def _receive(self, sender: Address, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message) and (type(message) in ACCEPTS or principal != LOCAL):
-            self._refuse_stranger(sender, principal, message)
+            self._refuse_unauthorized(sender, principal, message)
         elif type(message) is WhoLeads:
             if isinstance(self._notified, Following):
                 self._outlet.send(sender, self._notified)
@@ -320,7 +320,7 @@ class RegistryPort:
         elif isinstance(message, PEER_MESSAGES):
             name = _member_at(sender)
             if name is None or name == self.replica.name:
-                self._refuse_stranger(sender, principal, message)
+                self._refuse_unauthorized(sender, principal, message)
             elif not self.room.blocked_since_us:  # otherwise we could not persist it; the peer will resend
                 if type(message) is Appended and name in self.replica.members.others:
                     self._conditions.disk_problems[name] = message.disk_problem
@@ -742,7 +742,7 @@ class RegistryPort:
             return
         self._outlet.send(sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=text))
 
-    def _refuse_stranger(self, sender: Address, principal: Principal, message: Message) -> None:
+    def _refuse_unauthorized(self, sender: Address, principal: Principal, message: Message) -> None:
         """Refuse an unauthorized message, logging once per sender and kind. Raft messages get no answer."""
         kind = type(message).__name__
         if len(self._refused_senders) < 1_000 and f"{sender} {kind}" not in self._refused_senders:

@@ -62,7 +62,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     """How often elections that do not last may double the timeouts."""
 
 
-class Unrest:
+class ElectionBackoff:
     """Doubles the timeouts with each term that is over soon, and halves them for each SETTLED_S that a term lasts.
 
     The first two elections in a row change nothing, since the second may be due to a split vote.

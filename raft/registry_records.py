@@ -179,9 +179,9 @@ class RegistryState:
         return None
 
     def _forget_cordon(self, agent: AgentRecord) -> None:
-        namesakes = self.cordoned.pop(agent.info.hostname, set()) - {agent.agent_id}
-        if namesakes:
-            self.cordoned[agent.info.hostname] = namesakes
+        same_named = self.cordoned.pop(agent.info.hostname, set()) - {agent.agent_id}
+        if same_named:
+            self.cordoned[agent.info.hostname] = same_named
 
     def _enter(self, record: AnyClusterRecord) -> None:
         name = name_in_key(record)

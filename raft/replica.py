@@ -41,7 +41,7 @@ from mesos_actor.raft.leader import Leadership
 from mesos_actor.raft.log import Identity, Journal
 from mesos_actor.raft.membership import Membership
 from mesos_actor.raft.progress import SILENT_S, EncodedSnapshot, FollowerProgress
-from mesos_actor.raft.pysyncobj_core import RaftEngine, Timing, Unrest
+from mesos_actor.raft.pysyncobj_core import RaftEngine, Timing, ElectionBackoff
 from mesos_actor.raft.segment import REPAIR
 from mesos_actor.raft.snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
 from mesos_actor.raft.state_machine import RegistryStateMachine, Result, decode_image
@@ -101,7 +101,7 @@ class Replica:
         self.leadership = Leadership(self)
         self.members.on_change = self._use_members
         self.snapshot_index = self._restore(keep_entries)
-        self._unrest = Unrest(self.engine.term, timing.max_doublings)
+        self._election_backoff = ElectionBackoff(self.engine.term, timing.max_doublings)
         self.heard_s: float | None = None
         """When the leader's last message arrived."""
         self.ahead_us = 0
@@ -212,8 +212,8 @@ class Replica:
         """Run due timeouts. The journal must be synced before the call, and may be dirty after it."""
         self.now_s = now_s
         engine = self.engine
-        self._unrest.is_excused |= self._taking_over or self.leadership.transferring
-        engine.slowdown = self._unrest.slowdown(engine.term, now_s)
+        self._election_backoff.is_excused |= self._taking_over or self.leadership.transferring
+        engine.slowdown = self._election_backoff.slowdown(engine.term, now_s)
         if self.members.waiting and now_s >= self._hello_at_s:
             self._hello_at_s = now_s + HELLO_S
             for peer in self.members.contacts:
@@ -247,7 +247,7 @@ class Replica:
         engine = self.engine
         if not engine.others or engine.applied_index != self.journal.last_index:
             return
-        if self.members.waiting or self._taking_over or engine.slowdown != 1 or not self._unrest.has_noted(engine.term):
+        if self.members.waiting or self._taking_over or engine.slowdown != 1 or not self._election_backoff.has_noted(engine.term):
             return
 
         last_entry = (self.journal.last_index, self.journal.last_term)
@@ -288,7 +288,7 @@ class Replica:
         """Handle a broken link. If `peer` was the leader, it is probably dead, so request votes soon."""
         self.now_s = now_s
         if peer == self.engine.leader and not self.engine.leads:
-            self._link_lost = self._unrest.is_excused = True
+            self._link_lost = self._election_backoff.is_excused = True
             wait_s = self._timing.lost_link_ms / 1_000 * self._rng.uniform(0.2, 1)
             self.engine.election_deadline_s = min(self.engine.election_deadline_s, now_s + wait_s)
 
@@ -363,7 +363,7 @@ class Replica:
         term = message.origin.term
         if not self.members.may_vote or not self._may_be_member(peer, message):
             return
-        self._unrest.is_excused |= message.transfer
+        self._election_backoff.is_excused |= message.transfer
         if message.pre:
             newer = (message.last_term, message.last_index) >= (self.journal.last_term, self.journal.last_index)
             granted = newer and term >= engine.term and not self._is_leader_alive()

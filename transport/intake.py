@@ -3,7 +3,7 @@
 An **account** is the unit of fairness: a client's or executor's principal with all its connections, or one
 node that holds the cluster's key.
 
-Accounts are served round-robin, so a heavy sender delays only itself. While handling is slow, a user's next portion
+Accounts are served round-robin, so a heavy sender delays only itself. While handling is slow, a user's next chunk
 also waits until the previous one has been handled, so that daemons and other users never stand behind more.
 A frame's cost is its size plus `MESSAGE_COST_BYTES` per message. Pure: no socket, no clock.
 """
@@ -25,13 +25,13 @@ from mesos_actor.transport.security import ANONYMOUS, CLUSTER
 MESSAGE_COST_BYTES = 96
 """The approximate memory overhead of a queued, undecoded message."""
 
-PORTION = 8
-TRUSTED_PORTION = 64
+CHUNK = 8
+TRUSTED_CHUNK = 64
 """Messages delivered per account and round: for a client (fewer while handling is slow), and for a holder of the
 cluster's key."""
 
-SCHEDULERS_PORTIONS = 8
-"""A scheduler process gets this many clients' portions. It answers what all agents send, and would fall behind them."""
+SCHEDULERS_CHUNKS = 8
+"""A scheduler process gets this many clients' chunks. It answers what all agents send, and would fall behind them."""
 
 LONG_PARCEL_BYTES = 2 << 20
 """A client's longer parcel is delivered one message at a time, because each may take long to decode."""
@@ -167,16 +167,16 @@ class Intake:
             self.clients_bytes += parcel.cost_bytes
         return account
 
-    def pop(self, portion: int = PORTION) -> tuple[Parcel, list[Envelope | msgspec.Raw]]:
-        """Take messages from the next account: at most `portion` for a client. The intake must not be empty."""
+    def pop(self, chunk: int = CHUNK) -> tuple[Parcel, list[Envelope | msgspec.Raw]]:
+        """Take messages from the next account: at most `chunk` for a client. The intake must not be empty."""
         account = self.turns.popleft()
         node = next(iter(account.nodes))
         parcels = account.nodes.pop(node)
         parcel = parcels[0]
         if parcel.principal.startswith(SCHEDULERS_PRINCIPAL):
-            portion *= SCHEDULERS_PORTIONS
-        portion = 1 if parcel.cost_bytes > LONG_PARCEL_BYTES else portion
-        envelopes = parcel.pop(TRUSTED_PORTION if is_trusted(parcel.principal) else portion)
+            chunk *= SCHEDULERS_CHUNKS
+        chunk = 1 if parcel.cost_bytes > LONG_PARCEL_BYTES else chunk
+        envelopes = parcel.pop(TRUSTED_CHUNK if is_trusted(parcel.principal) else chunk)
         account.messages -= len(envelopes)
         if not parcel.left:
             parcels.popleft()

@@ -37,7 +37,7 @@ from mesos_actor.transport.codec import (
     read_envelope,
     read_frame,
 )
-from mesos_actor.transport.intake import PORTION, Account, Intake, Parcel, is_daemon, is_trusted
+from mesos_actor.transport.intake import CHUNK, Account, Intake, Parcel, is_daemon, is_trusted
 from mesos_actor.transport.link import FrameVerdict
 from mesos_actor.transport.security import CLUSTER
 from mesos_actor.transport.transport import Deliver, LinkLost, Transport
@@ -110,7 +110,7 @@ class Receiver:
         #: Node whose link-loss event is queued behind its messages -> the account that holds them.
         self.unreported: dict[Node, str] = {}
         #: Messages delivered per client and round; fewer while handling is slow.
-        self._portion = PORTION
+        self._chunk = CHUNK
         self._is_handling_slow = False
         #: How many messages the process has handled at least, and the length of its inbox after the last delivery.
         self._handled = 0
@@ -374,8 +374,8 @@ class Receiver:
     # -- the intake ----------------------------------------------------------------------------------------------------
 
     def deliver_waiting(self, turn_ns: int = 0) -> None:
-        """Deliver from the intake while there is room, a portion of each account at most. See transport.Regulated."""
-        self._portion = max(1, self._portion // 2) if turn_ns > LONG_TURN_NS else min(PORTION, self._portion + 1)
+        """Deliver from the intake while there is room, a chunk of each account at most. See transport.Regulated."""
+        self._chunk = max(1, self._chunk // 2) if turn_ns > LONG_TURN_NS else min(CHUNK, self._chunk + 1)
         if turn_ns:
             self._is_handling_slow = turn_ns > LONG_TURN_NS
         # The inbox also grows by local messages, but a turn handles at least one.
@@ -393,7 +393,7 @@ class Receiver:
                 intake.turns.rotate(-1)
                 continue
 
-            parcel, envelopes = intake.pop(self._portion)
+            parcel, envelopes = intake.pop(self._chunk)
             if parcel.is_link_loss:
                 self.unreported.pop(parcel.node, None)
                 self._on_link_lost(parcel.node)

@@ -66,8 +66,8 @@ from mesos_actor.protocol.resources.entry import Resource
 from mesos_actor.protocol.resources.ranges import Ranges, canonical, subtract
 from mesos_actor.protocol.validation.limits import Total
 
-PORTION_TASKS = 100
-PORTION_BYTES = 256 * 1024
+CHUNK_TASKS = 100
+CHUNK_BYTES = 256 * 1024
 """Limits on one message, in tasks and in bytes. The byte limit may be exceeded by one task."""
 
 
@@ -133,7 +133,7 @@ class EndedTasks:
         for known in reversed(self._tasks):
             if number and known >= number:
                 continue
-            if len(page) >= PORTION_TASKS or size_bytes >= PORTION_BYTES:
+            if len(page) >= CHUNK_TASKS or size_bytes >= CHUNK_BYTES:
                 return tuple(page), last
             (_, task) = self._tasks[known]
             last = known

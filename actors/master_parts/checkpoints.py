@@ -364,7 +364,7 @@ class Checkpoints(TermPart):
             handover.error = problem
 
     def _may_begin(self, line: str, heir: Writer) -> bool:
-        """Whether `heir` may write the first part of a line. A stranger's part would block the line's own job."""
+        """Whether `heir` may write the first part of a line. Another job's part would block the line's own job."""
         job_id = FrameworkId(line.partition("/")[0])
         job = self.cluster.frameworks.get(job_id) or self.cluster.removed.get(job_id)
         return job is None or may_inherit(heir, Writer(job_id, TaskId(""), job.info.principal, ""))

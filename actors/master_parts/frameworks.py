@@ -17,7 +17,7 @@ from mesos_actor.actors.master_parts.access.principal_limits import items_error
 from mesos_actor.actors.master_parts.membership.restores import Restores
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.operators import Operators
-from mesos_actor.actors.master_parts.portions import TIMED_OUT, PortionedWork, Portions
+from mesos_actor.actors.master_parts.chunks import TIMED_OUT, ChunkedWork, Chunks
 from mesos_actor.actors.master_parts.reconciliation import Reconciling
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
@@ -68,7 +68,7 @@ class Frameworks(TermPart):
         self,
         tables: TermTables,
         registry: RegistryClient,
-        portions: PortionedWork,
+        chunks: ChunkedWork,
         offers: Offers,
         reconciling: Reconciling,
         sessions: Sessions,
@@ -77,7 +77,7 @@ class Frameworks(TermPart):
     ) -> None:
         super().__init__(tables)
         self.registry = registry
-        self.portions = portions
+        self.chunks = chunks
         self.offers = offers
         self.reconciling = reconciling
         self.sessions = sessions
@@ -220,7 +220,7 @@ class Frameworks(TermPart):
     def _subscribe_again(self, ctx: Context, request: PendingRequest, message: Subscribe) -> None:
         """Resubscribe an existing framework. A changed deadline or info is written to the registry first."""
         framework = self.cluster.frameworks.get(message.framework_id)
-        if self.portions.is_removed(message.framework_id):
+        if self.chunks.is_removed(message.framework_id):
             self._refuse_removed(ctx, request)
             return
         if framework is None or message.framework_id in self.cluster.orphans:
@@ -489,7 +489,7 @@ class Frameworks(TermPart):
 
     def _tear_down(self, ctx: Context, request: PendingRequest, message: Teardown) -> None:
         """Propose the framework's removal on behalf of an authorized requester."""
-        if self.portions.is_removed(message.framework_id):
+        if self.chunks.is_removed(message.framework_id):
             self._refuse_removed(ctx, request)
             return
         # The registry decides whether a framework is unknown; see Agents._register_absent.
@@ -506,11 +506,11 @@ class Frameworks(TermPart):
         if framework is not None and framework.connected and framework.address not in askers:
             refused = Refused("removed", "Framework has been removed", fatal=True)
             ctx.send(framework.address, refused)
-        self.portions.do(ctx, ("remove", record.framework_id), self._end(ctx, operation, framework, record))
+        self.chunks.do(ctx, ("remove", record.framework_id), self._end(ctx, operation, framework, record))
 
     def _end(
         self, ctx: Context, operation: Operation, framework: FrameworkEntry | None, record: FrameworkRecord
-    ) -> Portions[None]:
+    ) -> Chunks[None]:
         """Forget a removed framework, then confirm the removal requests and refuse the others."""
         if framework is not None:
             ctx = yield from self._remove(ctx, framework, record)
@@ -530,9 +530,9 @@ class Frameworks(TermPart):
             record = FrameworkRecord(framework.framework_id, framework.info, removed=True, since_us=ctx.now_us)
             if framework.framework_id in self.cluster.orphans:
                 record = replace(record, outcome=operation.command.outcome)
-                self.portions.do(ctx, ("remove", framework.framework_id), self._end(ctx, operation, framework, record))
+                self.chunks.do(ctx, ("remove", framework.framework_id), self._end(ctx, operation, framework, record))
                 return True
-            self.portions.do(ctx, ("remove", framework.framework_id), self._remove(ctx, framework, record))
+            self.chunks.do(ctx, ("remove", framework.framework_id), self._remove(ctx, framework, record))
         return self._refuse_if_unknown(ctx, operation, refused)
 
     def _refuse_if_unknown(self, ctx: Context, operation: Operation, refused: ProposalRefused) -> bool:
@@ -549,10 +549,10 @@ class Frameworks(TermPart):
             self._refuse_removed(ctx, request, unknown if refused.reason == "unknown-framework" else refused.text)
         return True
 
-    def _remove(self, ctx: Context, framework: FrameworkEntry, record: FrameworkRecord) -> Portions[Context]:
+    def _remove(self, ctx: Context, framework: FrameworkEntry, record: FrameworkRecord) -> Chunks[Context]:
         """Shut the framework down on its agents. Mark its tasks KILLED and free its resources without waiting."""
         framework_id = framework.framework_id
-        size = self.portions.portion_of(ctx)
+        size = self.chunks.chunk_of(ctx)
         self.offers.rescind_silently(ctx, framework)
         self.cluster.disconnect_framework(framework)
         self.scheduling.set_framework_active(framework_id, active=False)
@@ -582,7 +582,7 @@ class Frameworks(TermPart):
 
     def _refuse_removed(self, ctx: Context, request: PendingRequest, text: str = "Framework has been removed") -> None:
         """Refuse a request because the framework was removed."""
-        if isinstance(request.message, Subscribe) and self.portions.has_expired(request.message.framework_id):
+        if isinstance(request.message, Subscribe) and self.chunks.has_expired(request.message.framework_id):
             refusal = Refused("removed", EXPIRED, fatal=True, about=Subscribe.__name__, has_expired=True)
             ctx.send(request.sender, replace(refusal, operation_id=request.message.operation_id))
         else:

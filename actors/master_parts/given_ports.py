@@ -1,7 +1,7 @@
 """Tells agents where services are, and keeps each port that it has told from all other jobs.
 
 A task may use an address for as long as it runs, also while the service is stopped. So that the address never leads to
-a stranger:
+another job's task:
 
 - An agent hears of a port only when the registry has both, in the service's record. So the next leader keeps the port
   too, even if it never hears from that agent.

@@ -3,7 +3,7 @@
 A launch has two steps. `validate` changes nothing and returns a `LaunchPlan`; `commit` enters the plan's tasks and
 sends them. So a gang can validate all its launches before it commits the first.
 
-An accept with many tasks is too much work for one turn, so it is processed in portions. After each portion the
+An accept with many tasks is too much work for one turn, so it is processed in chunks. After each chunk the
 remaining resources become an internal offer, which the rest of the accept uses in a later turn. So any event that ends
 an offer (a lost agent, a disconnected framework) also cancels the remaining launches, by the same rules.
 Source: Mesos src/master/master.cpp `accept`, `_accept`.
@@ -157,7 +157,7 @@ class LaunchPlan:
 
 
 class Launches(TermPart):
-    """Validates accepts and launches or refuses their tasks. Large accepts are processed in portions."""
+    """Validates accepts and launches or refuses their tasks. Large accepts are processed in chunks."""
 
     def __init__(
         self, tables: TermTables, sessions: Sessions, offers: Offers, operations: ResourceOperations, job_keys: JobKeys
@@ -189,7 +189,7 @@ class Launches(TermPart):
             self.launch_on_offers(ctx, framework, message, budget)
             return
 
-        # Every task gets an update also if the offers are invalid, so that takes portions too.
+        # Every task gets an update also if the offers are invalid, so that takes chunks too.
         rejection = self._rejection(framework, message, problem)
         self.offers.release(ctx, framework, message.offer_ids)
         postponed = self._apply_operations(ctx, framework, message.operations, budget, rejection)
@@ -317,7 +317,7 @@ class Launches(TermPart):
             if launch.queued_indexes and not budget:
                 return (replace(launch, preceded_by=None), *operations[position + 1 :])
 
-            tasks = _next_portion(launch, budget)
+            tasks = _next_chunk(launch, budget)
             budget = max(0, budget - len(tasks) - ranges.size(launch.queued_indexes))
             outcome = self._launch_or_drop(ctx, framework, target, launch, tasks)
             if len(tasks) < len(launch.tasks):
@@ -425,7 +425,7 @@ class Launches(TermPart):
 
     def _group_error(self, framework: FrameworkEntry, grant: _Grant, launch: Launch) -> str | None:
         if isinstance(launch, PartialLaunch) and launch.text:
-            return TOO_LARGE  # only such a group is split, and its first portion was refused
+            return TOO_LARGE  # only such a group is split, and its first chunk was refused
         if len(framework.tasks) + len(launch.tasks) > self.settings.max_tasks_per_framework:
             return f"The job has {len(framework.tasks)} tasks, and the group would exceed the most it may have"
 
@@ -741,7 +741,7 @@ def _is_group(tasks: Sequence[Task]) -> bool:
     return bool(tasks and tasks[0].group)
 
 
-def _next_portion(launch: Launch, budget: int) -> Sequence[Task]:
+def _next_chunk(launch: Launch, budget: int) -> Sequence[Task]:
     """Return the tasks for this turn. An array, a valid group or a queue is not split, whatever the budget."""
     tasks = launch.tasks
     if len(tasks) <= budget or launch.queued_indexes:
@@ -752,7 +752,7 @@ def _next_portion(launch: Launch, budget: int) -> Sequence[Task]:
 
 
 def _operation_result(launch: Launch, target: _Grant | _Rejection, outcome: _Outcome) -> OperationResult:
-    """Return the answer to a whole launch, given the outcome of its last portion."""
+    """Return the answer to a whole launch, given the outcome of its last chunk."""
     text = outcome.problem
     if isinstance(target, _Grant):
         text = PartialLaunch.of(launch, len(launch.tasks), outcome.refused, outcome.problem).text

@@ -35,7 +35,7 @@ from mesos_actor.actors.master_parts.membership.restores import Restores
 from mesos_actor.actors.master_parts.membership.upgrades import Upgrades
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.operators import Operators
-from mesos_actor.actors.master_parts.portions import PortionedWork
+from mesos_actor.actors.master_parts.chunks import ChunkedWork
 from mesos_actor.actors.master_parts.problems.reports import ProgressReports
 from mesos_actor.actors.master_parts.quarantine import Quarantine
 from mesos_actor.actors.master_parts.reconciliation import Reconciling
@@ -94,8 +94,8 @@ class LeaderTerm:
         self.job_keys = JobKeys(tables, self.registry)
 
         self.metrics = TermMetrics(tables, self.registry)
-        self.portions = PortionedWork(tables)
-        self.sessions = Sessions(tables, self.portions)
+        self.chunks = ChunkedWork(tables)
+        self.sessions = Sessions(tables, self.chunks)
         self.offers = Offers(tables, self.sessions)
         self.reconciling = Reconciling(tables)
         self.quarantine = Quarantine(tables, self.offers)
@@ -110,7 +110,7 @@ class LeaderTerm:
         self.history = History(tables)
         self.earlier_ends = EarlierEnds(tables, self.history, self.offers, self.reconciling)
         self.restores = Restores(tables, self.earlier_ends)
-        self.failures = AgentFailures(tables, self.registry, self.portions, self.sessions, self.offers, self.history)
+        self.failures = AgentFailures(tables, self.registry, self.chunks, self.sessions, self.offers, self.history)
         self.stops = VoluntaryStops(tables, self.failures.ping_now)
         self.volume_moves = VolumeMoves(
             tables, self.operations, self.kills, self.stops, self.ended_copies.keep_for_moves
@@ -118,7 +118,7 @@ class LeaderTerm:
         self.agents = Agents(
             tables,
             self.registry,
-            self.portions,
+            self.chunks,
             self.sessions,
             self.offers,
             self.failures,
@@ -138,7 +138,7 @@ class LeaderTerm:
         self.frameworks = Frameworks(
             tables,
             self.registry,
-            self.portions,
+            self.chunks,
             self.offers,
             self.reconciling,
             self.sessions,
@@ -228,7 +228,7 @@ class LeaderTerm:
     def link_lost(self, ctx: Context, node: Node) -> None:
         """Disconnect all peers in the process `node`."""
         self.registry.pending.forget_node(node)
-        self.portions.link_lost(node)
+        self.chunks.link_lost(node)
         self.held.link_lost(ctx, node)
         self.composition.emit("link_lost", ctx, node)
         self.registration_parts.link_lost(node)
@@ -296,7 +296,7 @@ class LeaderTerm:
 
         self.tables.scheduling.check()
         for agent_id, agent in self.cluster.agents.items():
-            is_leaving = self.portions.is_under_way(("lose", agent_id))
+            is_leaving = self.chunks.is_under_way(("lose", agent_id))
             if not (agent.connected or self.tables.liveness.awaits(agent_id) or is_leaving):
                 raise InternalError(f"agent {agent_id} is away, and nobody waits for it")
 
@@ -306,5 +306,5 @@ class LeaderTerm:
                 continue
             is_being_written = self.registry.pending.about(("framework", framework_id)) is not None
             is_awaited = is_being_written or self.tables.timers.is_armed(f"failover:{framework_id}")
-            if not (framework.is_active or is_awaited or self.portions.is_under_way(("remove", framework_id))):
+            if not (framework.is_active or is_awaited or self.chunks.is_under_way(("remove", framework_id))):
                 raise InternalError(f"framework {framework_id} is away, and nobody waits for it")

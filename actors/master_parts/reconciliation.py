@@ -1,4 +1,4 @@
-"""Builds the replies to a framework's reconciliation requests, and splits them into portions.
+"""Builds the replies to a framework's reconciliation requests, and splits them into chunks.
 
 The replies are not reliable: they carry no update id. Unlike in Mesos, the reply about an end has the executor's data.
 Source: Mesos docs/reconciliation.md, src/master/master.cpp `reconcile`.
@@ -236,7 +236,7 @@ class Backlog:
             part.pop(framework, None)
 
     def answers(self, cluster: ClusterState, at_most: int, now_us: int) -> list[tuple[FrameworkEntry, Status]]:
-        """The next portion: about `at_most` answers, a share for each framework that waits."""
+        """The next chunk: about `at_most` answers, a share for each framework that waits."""
         waiting = dict.fromkeys((*self._replays, *self._implicit, *self._explicit))
         answers: list[tuple[FrameworkEntry, Status]] = []
         for framework_id in waiting:
@@ -244,11 +244,11 @@ class Backlog:
             if framework is None or not framework.connected:
                 self.forget(framework_id)
             elif len(answers) < at_most:
-                statuses = self.next_portion(cluster, framework, max(1, at_most // len(waiting)), now_us)
+                statuses = self.next_chunk(cluster, framework, max(1, at_most // len(waiting)), now_us)
                 answers += [(framework, status) for status in statuses]
         return answers
 
-    def next_portion(self, cluster: ClusterState, framework: FrameworkEntry, share: int, now_us: int) -> list[Status]:
+    def next_chunk(self, cluster: ClusterState, framework: FrameworkEntry, share: int, now_us: int) -> list[Status]:
         """Process at most `share` tasks; some produce no status."""
         statuses: list[Status] = []
         for part in (self._replays, self._implicit):
@@ -295,14 +295,14 @@ def _size_bytes(questions: Sequence[Question]) -> int:
 def _turn(
     part: dict[FrameworkId, deque[TaskEntry]] | dict[FrameworkId, deque[Question]], framework: FrameworkId, more: bool
 ) -> None:
-    """Move a framework to the back of the queue after its portion."""
+    """Move a framework to the back of the queue after its chunk."""
     rest = part.pop(framework)
     if more:
         part[framework] = rest  # type: ignore[assignment]
 
 
 class Reconciling(TermPart):
-    """Sends pending reconciliation replies and replays, in portions."""
+    """Sends pending reconciliation replies and replays, in chunks."""
 
     def __init__(self, tables: TermTables) -> None:
         super().__init__(tables)
@@ -320,8 +320,8 @@ class Reconciling(TermPart):
         self.schedule_answers(ctx)
 
     def answer_now(self, ctx: Context, framework: FrameworkEntry) -> None:
-        """Send one framework the first portion of its pending replays and replies, without waiting for its turn."""
-        for status in self.backlog.next_portion(self.cluster, framework, ANSWERS_PER_TURN, ctx.now_us):
+        """Send one framework the first chunk of its pending replays and replies, without waiting for its turn."""
+        for status in self.backlog.next_chunk(self.cluster, framework, ANSWERS_PER_TURN, ctx.now_us):
             self._send(ctx, framework, status)
 
     def _send(self, ctx: Context, framework: FrameworkEntry, status: Status) -> None:

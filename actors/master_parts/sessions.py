@@ -1,6 +1,6 @@
 """Sessions: finds the framework or agent behind a sender, and postpones framework messages that must wait.
 
-A framework's messages about tasks must not overtake their launch, which is processed in portions if it is large.
+A framework's messages about tasks must not overtake their launch, which is processed in chunks if it is large.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import msgspec
 
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import timer
-from mesos_actor.actors.master_parts.portions import PortionedWork
+from mesos_actor.actors.master_parts.chunks import ChunkedWork
 from mesos_actor.actors.master_parts.reconciliation import MAX_QUESTIONS
 from mesos_actor.actors.master_parts.state.cluster_state import MAX_MAILED_STATUSES
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
@@ -45,15 +45,15 @@ MAX_PRINCIPAL_BYTES = 64 << 20
 One message may exceed it."""
 AFTER_LAUNCHES = (Kill, Reconcile, ReconcileOperations, RequestDemand, StopExecutor)
 """Messages that refer to tasks, and so must not overtake their launch."""
-PORTION_PAUSE_US = 5_000
-"""Pause between two portions; leaves at least half of the time for other messages."""
+CHUNK_PAUSE_US = 5_000
+"""Pause between two chunks; leaves at least half of the time for other messages."""
 MESSAGES_PER_TURN = 100
 """Limit on postponed messages handled in one turn."""
 
 
 # Queues of framework messages that are postponed to a later turn. Pure.
 #
-# A message that is too much work for one turn is processed in portions, and messages that depend on it queue behind it.
+# A message that is too much work for one turn is processed in chunks, and messages that depend on it queue behind it.
 
 
 class PartialLaunch(Launch, frozen=True):
@@ -162,9 +162,9 @@ def _questions(message: Message) -> int:
 class Sessions(TermPart):
     """Maps senders to frameworks and agents, and sends messages to them."""
 
-    def __init__(self, tables: TermTables, portions: PortionedWork) -> None:
+    def __init__(self, tables: TermTables, chunks: ChunkedWork) -> None:
         super().__init__(tables)
-        self.portions = portions
+        self.chunks = chunks
         #: framework messages that are queued behind a large one
         self.postponed = Postponed()
         self.catching_up = FrameworkId("")
@@ -182,7 +182,7 @@ class Sessions(TermPart):
                 return None
             return framework
         # One that has expired learns so from the answer to its Subscribe, which cannot be mistaken for its successor's.
-        if self.portions.is_removed(message.framework_id) and not self.portions.has_expired(message.framework_id):
+        if self.chunks.is_removed(message.framework_id) and not self.chunks.has_expired(message.framework_id):
             self.replies.refuse(ctx, sender, message, "removed", "Framework has been removed", fatal=True)
         elif framework is not None and framework.connected and may_act_for(framework.info.principal, ctx.principal):
             # It missed the first notice. If it subscribed again, it would displace its successor.
@@ -223,7 +223,7 @@ class Sessions(TermPart):
     def postpone_rest(self, ctx: Context, framework: FrameworkEntry, rest: Message) -> None:
         """Postpone the rest of a large message to a later turn, so that other messages are handled in between."""
         self._postpone(ctx, framework, rest)
-        self.timers.arm(ctx, "postponed", PORTION_PAUSE_US)
+        self.timers.arm(ctx, "postponed", CHUNK_PAUSE_US)
 
     def _postpone(self, ctx: Context, framework: FrameworkEntry, message: Message) -> None:
         first = self.catching_up == framework.framework_id
@@ -248,7 +248,7 @@ class Sessions(TermPart):
             if isinstance(message, Accept | Decline):
                 break
         if self.postponed:
-            self.timers.arm(ctx, "postponed", PORTION_PAUSE_US)
+            self.timers.arm(ctx, "postponed", CHUNK_PAUSE_US)
 
     @handles(Heartbeat, sender=Sender.FRAMEWORK)
     def on_heartbeat(self, ctx: Context, framework: FrameworkEntry, message: Heartbeat) -> None:

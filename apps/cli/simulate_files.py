@@ -35,7 +35,7 @@ def simulate_files(paths: Sequence[Path], machines: list[Machine], task_s: float
     day = calm
     harms: dict[int, Harm] = {}
     try:
-        with activity("a day without mishaps") as shown:
+        with activity("a day without faults") as shown:
             check_calm_day(calm)
             for seed in seeds:
                 shown.text = f"{len(harms)} of {len(seeds)} bad days"

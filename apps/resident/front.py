@@ -112,7 +112,7 @@ def _find_worker(circumstances: list[object], inherited: list[int]) -> "tuple[so
         link.settimeout(peers.ANSWER_S)
         link.connect(name)
         if not peers.seems_equal(link, circumstances):
-            raise PermissionError("a stranger has taken the resident's name")
+            raise PermissionError("another program has taken the resident's name")
         return link, peers.authenticate(link, circumstances)
     except ConnectionRefusedError:
         link.close()

@@ -106,7 +106,7 @@ def new_socket() -> _socket.socket:
 
 
 def seems_equal(link: _socket.socket, ours: list[object]) -> bool:
-    """Whether the peer has our circumstances. This proves less than `authenticate`, but waits for nothing: a stranger
+    """Whether the peer has our circumstances. This proves less than `authenticate`, but waits for nothing: another user
     costs the resident no fork, and the front no time."""
     credentials = link.getsockopt(_socket.SOL_SOCKET, _socket.SO_PEERCRED, _CREDENTIALS_BYTES)
     try:

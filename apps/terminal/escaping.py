@@ -1,4 +1,4 @@
-"""Makes a stranger's output safe for a terminal, which would otherwise obey its control sequences."""
+"""Makes another user's output safe for a terminal, which would otherwise obey its control sequences."""
 
 from __future__ import annotations
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import cast
 
-from mesos_actor.features.jobs.specs.entrances import COMMANDS, Entrance
+from mesos_actor.features.jobs.specs.front_ends import COMMANDS, FrontEnd
 from mesos_actor.features.jobs.specs.options import RENAMED, JobOptions, as_parsed, check_options, with_options
 from mesos_actor.protocol.errors import InvalidInput
 
 
 def adapter_options(
-    defaults: JobOptions, given: object, refused: Mapping[str, str], entrance: Entrance = COMMANDS
+    defaults: JobOptions, given: object, refused: Mapping[str, str], front_end: FrontEnd = COMMANDS
 ) -> JobOptions:
     """Return the options that a user has `given`, over an adapter's `defaults`. Admission checks the values later.
 
@@ -23,7 +23,7 @@ def adapter_options(
         if key in refused:
             raise InvalidInput(f"{key}: {refused[key]}")
 
-    check_options(entrance, given)
+    check_options(front_end, given)
     return cast(JobOptions, with_options(defaults, as_parsed(given)))
 
 

@@ -25,7 +25,7 @@ SESSION = re.compile(f"{SESSION_PREFIX}[0-9a-f]{{64}}")
 
 
 class SignInRoute:
-    """Passes on only the links that the mirror knows, so that strangers cause the leader no work."""
+    """Passes on only the links that the mirror knows, so that unauthenticated clients cause the leader no work."""
 
     def __init__(self, mirror: Mirror, orders: Orders) -> None:
         self._mirror = mirror

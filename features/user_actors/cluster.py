@@ -15,7 +15,7 @@ from mesos_actor.actors.callback_names import check_callbacks
 from mesos_actor.actors.framework_parts.absence import leaving_text
 from mesos_actor.features.calls.environment import Environment, surroundings_of
 from mesos_actor.features.calls.values import Handle, Outbox, Parcel
-from mesos_actor.features.jobs.specs.entrances import ACTORS
+from mesos_actor.features.jobs.specs.front_ends import ACTORS
 from mesos_actor.features.jobs.specs.options import (
     STAND_IN,
     TaskOptions,

@@ -20,7 +20,7 @@ from mesos_actor.simulation.world.trace import Event
 _ADDRESS = re.compile(r"[0-9.]+:[0-9]+")
 
 
-class NoAddressLeadsToAStranger(ClusterInvariant):
+class NoAddressLeadsToAnotherJob(ClusterInvariant):
     """A port does not pass to a job of another name while a process, on a host that is not gone, has its address from
     a variable or a template."""
 
@@ -43,7 +43,7 @@ class NoAddressLeadsToAStranger(ClusterInvariant):
         try:
             endpoints = msgspec.convert(msgspec.json.decode(message.rows, type=list[object])[1:], list[Endpoint])
         except (msgspec.DecodeError, UnicodeError):
-            return  # a stranger's message, from which no agent learns an address
+            return  # an unauthorized message, from which no agent learns an address
 
         for endpoint in endpoints:
             for address in addresses_in(endpoint.place):

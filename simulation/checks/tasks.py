@@ -404,8 +404,8 @@ class ExecutorsGrowWithTasks(ClusterInvariant):
 
         # The message names no framework, and its tasks may have ended while it waited for the disk.
         frameworks = agent.actor.workload.frameworks.values()
-        namesakes = ((framework.runs.get(task.task_id), task) for framework in frameworks for task in message.tasks)
-        runs = [run for run, task in namesakes if run is not None and run.task is task]
+        same_named = ((framework.runs.get(task.task_id), task) for framework in frameworks for task in message.tasks)
+        runs = [run for run, task in same_named if run is not None and run.task is task]
         executor = runs[0].executor if runs else None
         if executor is None:
             return

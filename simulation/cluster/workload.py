@@ -1,7 +1,7 @@
 """Workloads of a simulated cluster: timed steps as plain data, so that a failing run can be shrunk and saved.
 
 Work comes as job files, which users submit (`RunJob`) and give orders to (`OrderJob`). The other steps are operators'
-orders, mishaps that no fault describes, and programs that use the API for frameworks (sample_frameworks.py).
+orders, failures that the plan of faults cannot describe, and programs that use the API for frameworks (sample_frameworks.py).
 """
 
 from __future__ import annotations
@@ -242,7 +242,7 @@ class TryFile(Step, frozen=True):
 
 
 class EnterTask(Step, frozen=True):
-    """The owner of a job opens a session in one of its tasks. The run fails if a stranger can do the same.
+    """The owner of a job opens a session in one of its tasks. The run fails if another user can do the same.
 
     Args:
         at_us: When, in microseconds since the start.

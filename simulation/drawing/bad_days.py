@@ -1,4 +1,4 @@
-"""Draws bad days for somebody's own job files: the files are applied at the start, and then mishaps follow."""
+"""Draws bad days for somebody's own job files: the files are applied at the start, and then faults follow."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from mesos_actor.simulation.world.faults import Crash, Timed, hosts_of
 
 LENGTH_S = 600
 SERVICES_UP_US = 5 * SECOND_US
-MISHAPS_S = (20, 240)
-MISHAPS = (
+FAULTS_S = (20, 240)
+FAULT_GROUPS = (
     days.cable_is_pulled,
     days.masters_restart,
     days.rolling_reboot,
@@ -35,7 +35,7 @@ LEFT_OUT |= {"notify", "hold", "start_at"}
 
 
 def plan_calm_day(files: Sequence[File], machines: Sequence[Machine], task_s: float) -> Trial:
-    """Return a day without mishaps for these valid files. Each task of a batch takes `task_s`."""
+    """Return a day without faults for these valid files. Each task of a batch takes `task_s`."""
     work: list[AnyStep] = [workload.SetLoad(0, 1)]
     for file in files:
         job = RunJob(2 * SECOND_US, _with_simulated_commands(file, task_s if "task" in file else ENDLESS_S))
@@ -62,12 +62,12 @@ def _with_simulated_commands(table: File, lasts_s: float) -> File:
 
 
 def draw_bad_day(calm: Trial, seed: int) -> Trial:
-    """Return the calm day with the mishaps of a seed."""
+    """Return the calm day with the faults of a seed."""
     dice = Dice(random.Random(f"bad day {seed}"))
-    mishaps = dice.rng.sample([*MISHAPS, dice.one_of(*LOSSES)], 2)
+    groups = dice.rng.sample([*FAULT_GROUPS, dice.one_of(*LOSSES)], 2)
     faults: list[Timed] = []
-    for mishap in mishaps:
-        faults += mishap(dice, calm.shape, days.draw_time_us(dice, *MISHAPS_S))
+    for draw_group in groups:
+        faults += draw_group(dice, calm.shape, days.draw_time_us(dice, *FAULTS_S))
 
     work = sorted([*calm.work, *_draw_steps(dice, calm)], key=lambda step: step.at_us)
     return replace(calm, seed=seed, work=tuple(work), faults=tuple(_of_living_hosts(faults)))
@@ -86,7 +86,7 @@ def _of_living_hosts(faults: list[Timed]) -> Iterator[Timed]:
 def _draw_steps(dice: Dice, calm: Trial) -> Iterator[AnyStep]:
     if dice.rng.random() < 0.3:
         host = dice.rng.randrange(len(calm.shape.machines))
-        yield workload.DrainAgent(days.draw_time_us(dice, *MISHAPS_S), host, 60 * SECOND_US)
+        yield workload.DrainAgent(days.draw_time_us(dice, *FAULTS_S), host, 60 * SECOND_US)
     for step in calm.work:
         if isinstance(step, RunJob) and step.kind == "service" and dice.rng.random() < 0.3:
-            yield workload.CrashTask(days.draw_time_us(dice, *MISHAPS_S), step.file["name"])
+            yield workload.CrashTask(days.draw_time_us(dice, *FAULTS_S), step.file["name"])

@@ -1,6 +1,6 @@
-"""Draws a busy day: several users fill a small cluster with work that lasts, and the machine room has its mishaps.
+"""Draws a busy day: several users fill a small cluster with work that lasts, and the machine room has its faults.
 
-A day has two shifts of six minutes. People and mishaps act in the first half of a shift. Then the cluster is left alone
+A day has two shifts of six minutes. People and faults act in the first half of a shift. Then the cluster is left alone
 with its services and its queue, for long enough that whatever the cluster owes must have happened. The second shift
 meets what the first has left: services, past use, waiting jobs and lost hosts. At the end the operator cancels it all.
 """
@@ -27,7 +27,7 @@ Event = TypeVar("Event", bound=AnyStep | Timed)
 
 BUSY_S = 70
 """A shift's jobs come within this time."""
-MISHAPS_S = (15, 100)
+FAULTS_S = (15, 100)
 SHIFT_S = 360
 STATUS_S = (180, 260, 350)
 """When in a shift the operator looks at `status`."""
@@ -116,11 +116,11 @@ def _later(events: Iterable[Event], by_us: int) -> Iterator[Event]:
 
 def draw_faults(dice: Dice, shape: ClusterShape, steps: list[AnyStep]) -> Iterator[Timed]:
     """Draw what goes wrong during the shift that has these steps."""
-    for _ in range(dice.one_of(*dice.theme.mishaps)):
-        (mishap,) = dice.rng.choices(list(MISHAPS), list(MISHAPS.values()))
-        yield from mishap(dice, shape, draw_time_us(dice, *MISHAPS_S))
+    for _ in range(dice.one_of(*dice.theme.fault_counts)):
+        (draw_group,) = dice.rng.choices(list(FAULT_GROUPS), list(FAULT_GROUPS.values()))
+        yield from draw_group(dice, shape, draw_time_us(dice, *FAULTS_S))
     if dice.has("ephemeral hosts", 0.6) or dice.has("pools", 0.25):
-        yield from cut_off_ephemeral_host(dice, shape, draw_time_us(dice, 40, MISHAPS_S[1]))
+        yield from cut_off_ephemeral_host(dice, shape, draw_time_us(dice, 40, FAULTS_S[1]))
     if dice.rng.random() < FAILOVER_SHARE:
         yield from _draw_failovers(dice, shape, steps)
 
@@ -145,7 +145,7 @@ def draw_reboots(dice: Dice, shape: ClusterShape) -> tuple[list[AnyStep], list[T
     if dice.rng.random() >= REBOOT_SHARE:
         return [], []
 
-    at_us = draw_time_us(dice, *MISHAPS_S)
+    at_us = draw_time_us(dice, *FAULTS_S)
     down_us = dice.one_of(8, 40) * SECOND_US
     apart_us = dice.one_of(0, 0, 10) * SECOND_US
     agents = range(len(shape.machines))
@@ -313,7 +313,7 @@ def draw_operations(dice: Dice, shape: ClusterShape) -> Iterator[AnyStep]:
     hosts = max(1, len(shape.machines))
 
     def when_us() -> int:
-        return draw_time_us(dice, 5, MISHAPS_S[1])
+        return draw_time_us(dice, 5, FAULTS_S[1])
 
     for role in ("a", "b"):
         if dice.has("quotas", 0.7):
@@ -353,14 +353,14 @@ def _draw_rented_hosts(dice: Dice) -> Iterator[AnyStep]:
             at_us = dice.one_of(0, draw_time_us(dice, 0, 30))
             yield workload.AddAgent(at_us, dice.one_of(2, 4), dice.one_of(90, 200, 1_000, 1_000, 1_000) * SECOND_US)
     if dice.has("ephemeral hosts", 0.4):
-        yield workload.AddAgent(draw_time_us(dice, 10, MISHAPS_S[1]))  # a lasting one
+        yield workload.AddAgent(draw_time_us(dice, 10, FAULTS_S[1]))  # a lasting one
     if dice.has("pools", 0.02):
-        yield workload.RemovePool(draw_time_us(dice, *MISHAPS_S))
+        yield workload.RemovePool(draw_time_us(dice, *FAULTS_S))
     if dice.features & {"ephemeral hosts", "pools"} and dice.rng.random() < 0.25:
-        yield workload.EndHost(draw_time_us(dice, 30, MISHAPS_S[1]), dice.one_of(0, 25_000))
+        yield workload.EndHost(draw_time_us(dice, 30, FAULTS_S[1]), dice.one_of(0, 25_000))
 
 
-# -- mishaps: faults that come together -------------------------------------------------------------------------------
+# -- groups of faults that come together ------------------------------------------------------------------------------
 
 
 def _agents(shape: ClusterShape) -> list[str]:
@@ -422,7 +422,7 @@ def cut_off_ephemeral_host(dice: Dice, shape: ClusterShape, at_us: int) -> list[
     return [Isolate(f"agent{number}", at_us, dice.one_of(20, 130, 130) * SECOND_US)]
 
 
-MISHAPS: dict[Callable[[Dice, ClusterShape, int], list[Timed]], float] = {
+FAULT_GROUPS: dict[Callable[[Dice, ClusterShape, int], list[Timed]], float] = {
     switch_restarts: 2,
     cable_is_pulled: 3,
     host_dies: 1,

@@ -120,13 +120,13 @@ INTERFACES = {
 TURNS = ("slurm", "calls", "mesos-api", "slurm", "cron")
 
 
-def _draw_mishap(rng: random.Random, shape: ClusterShape, interface: Interface) -> AnyFault | AnyStep:
+def _draw_fault(rng: random.Random, shape: ClusterShape, interface: Interface) -> AnyFault | AnyStep:
     at_us = draw_us(rng, 3, interface.length_s / 2)
     lasts_us = rng.choice((1, 5, 45)) * SECOND_US
     number = rng.randrange(shape.agents)
     agent = f"agent{number}"
     master = f"master{rng.randrange(shape.masters)}"
-    mishaps: list[AnyFault | AnyStep] = [
+    choices: list[AnyFault | AnyStep] = [
         Crash(master, at_us, lasts_us),
         Crash(agent, at_us, lasts_us),
         Crash(agent, at_us, lasts_us, machine=True),
@@ -136,7 +136,7 @@ def _draw_mishap(rng: random.Random, shape: ClusterShape, interface: Interface) 
         workload.DrainAgent(at_us, number, 10 * SECOND_US, deadline_ms=1_000, force=True),
         *(Crash(host, at_us, lasts_us) for host in interface.hosts),
     ]
-    return rng.choice(mishaps)
+    return rng.choice(choices)
 
 
 def draw_interface_run(seed: int, name: str = "") -> Trial:
@@ -149,11 +149,11 @@ def draw_interface_run(seed: int, name: str = "") -> Trial:
     work = list(interface.draw_work(rng))
     faults: list[AnyFault] = []
     for _ in range(rng.randint(0, 3)):
-        mishap = _draw_mishap(rng, shape, interface)
-        if isinstance(mishap, workload.Step):
-            work.append(mishap)
+        fault = _draw_fault(rng, shape, interface)
+        if isinstance(fault, workload.Step):
+            work.append(fault)
         else:
-            faults.append(mishap)
+            faults.append(fault)
     if rng.random() < 0.4:
         faults.append(RandomFaults(seed, AIMED_FAULTS, max_faults=3, at_us=3 * SECOND_US, lasts_us=length_us // 2))
 

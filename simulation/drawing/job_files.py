@@ -60,7 +60,7 @@ class Theme(NamedTuple):
     batches: tuple[int, ...] = (2, 3, 4, 5)
     services: tuple[int, ...] = (1, 1, 2)
     """If the day has that feature."""
-    mishaps: tuple[int, ...] = (0, 0, 1)
+    fault_counts: tuple[int, ...] = (0, 0, 1)
     one_user_share: float = 0.15
     """The share of its days on which all jobs are one user's, so that her own order decides."""
 
@@ -77,11 +77,11 @@ THEMES = {
     "releases": Theme({"services", "updates", "backlog"}, (2,), cpus=(2, 4), batches=(2, 3), services=(1, 2, 3)),
     "elastic work": Theme({"scaling", "gpus"}),
     "whole hosts": Theme({"every host", "exclusive", "gangs"}, batches=(2, 3)),
-    "outages": Theme({"long tasks", "time limits"}, (2, 3), batches=(2, 3), mishaps=(1, 2, 2)),
+    "outages": Theme({"long tasks", "time limits"}, (2, 3), batches=(2, 3), fault_counts=(1, 2, 2)),
     "spot hosts": Theme({"services", "ephemeral hosts"}, (0, 1), batches=(1, 2), services=(1, 2)),
     "cloud": Theme({"pools", "long tasks"}, (0, 0, 1), batches=(2, 3)),
 }
-NO_THEME = Theme(set(), mishaps=(0, 0, 1, 1, 1, 2))
+NO_THEME = Theme(set(), fault_counts=(0, 0, 1, 1, 1, 2))
 THEME_SHARE = 0.85
 BESIDE_THEME = (0, 0.2, 0.6)
 """A day with a theme multiplies the share of each other feature by one of these."""

@@ -1,6 +1,6 @@
-"""Draws a scene: a few jobs on two hosts, with a random half of all features, and always several mishaps.
+"""Draws a scene: a few jobs on two hosts, with a random half of all features, and always several faults.
 
-A day has much work and few mishaps, so most of its time goes into what works anyway. A scene uses the same drawers,
+A day has much work and few faults, so most of its time goes into what works anyway. A scene uses the same drawers,
 costs a fraction of a day, and is aimed at no particular bug. Meanwhile people look at the cluster and at their jobs.
 """
 
@@ -16,7 +16,7 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.simulation.cluster import workload
 from mesos_actor.simulation.cluster.workload import AnyStep, RunJob
 from mesos_actor.simulation.drawing import days, file_details, job_files
-from mesos_actor.simulation.drawing.days import MISHAPS_S, draw_time_us
+from mesos_actor.simulation.drawing.days import FAULTS_S, draw_time_us
 from mesos_actor.simulation.drawing.job_files import Dice, Theme
 from mesos_actor.simulation.drawing.marathon_apps import draw_imported_service
 from mesos_actor.simulation.runs.trial import ClusterShape, Trial
@@ -24,7 +24,7 @@ from mesos_actor.simulation.world.faults import FullDisk, Launch, Stuck, Timed
 
 LENGTH_S = 280
 SUBMISSIONS_S = 25
-THEME = Theme(set(), lasting_hosts=(2,), cpus=(2, 4, 4), batches=(1, 2, 3), services=(1,), mishaps=(2, 2, 3))
+THEME = Theme(set(), lasting_hosts=(2,), cpus=(2, 4, 4), batches=(1, 2, 3), services=(1,), fault_counts=(2, 2, 3))
 RARER_FEATURES = {"backlog": 0.05, "short tasks": 0.1, "pools": 0.12, "ephemeral hosts": 0.12}
 RARER_FEATURES |= {"scaling": 0.15, "workers": 0.2, "cron": 0.2, "every host": 0.2, "gpus": 0.2}
 """The share of the scenes with each feature that would make a scene large, or leave its jobs without a host."""
@@ -93,7 +93,7 @@ def _draw_jobs(dice: Dice) -> list[RunJob]:
 def _draw_moves(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
     for job in jobs:
         if "volume" in job.file and dice.rng.random() < 0.5:
-            yield workload.MoveVolume(draw_time_us(dice, *MISHAPS_S), f"{job.file['name']}.data.0")
+            yield workload.MoveVolume(draw_time_us(dice, *FAULTS_S), f"{job.file['name']}.data.0")
 
 
 def _draw_hampered_host(dice: Dice, shape: ClusterShape) -> Iterator[Timed]:
@@ -131,7 +131,7 @@ def _draw_visits(dice: Dice, jobs: list[RunJob], events_us: list[int]) -> Iterat
         name = job.file["name"]
         yield workload.TryFile(job.at_us, file_details.draw_draft(rng, job.file), job.user)
         yield workload.ShowJob(after_an_event_us(), name)
-        yield workload.ShowJob(draw_time_us(dice, MISHAPS_S[1], LENGTH_S - 20), name)
+        yield workload.ShowJob(draw_time_us(dice, FAULTS_S[1], LENGTH_S - 20), name)
         if rng.random() < 0.4:
             at_us = job.at_us + draw_time_us(dice, 2, 30)
             yield workload.EnterTask(at_us, name, rng.choice(("exec", "attach", "forward")), rng.random() < 0.5)

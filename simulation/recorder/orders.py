@@ -311,10 +311,10 @@ class Orders:
         if host.startswith(SCHEDULERS):
             # Its leader may have died before it confirmed the submission.
             unconfirmed = (job for job in self._open_jobs if not job.ids and not job.is_attached)
-            namesakes = [job for job in unconfirmed if job.name == message.info.name]
+            same_named = [job for job in unconfirmed if job.name == message.info.name]
             is_cron = message.framework_id in self._cron_users  # its runs have its name
-            if len(namesakes) == 1 and not is_cron and namesakes[0].versions[0] not in self._refused:
-                self._add_id(namesakes[0], message.framework_id)
+            if len(same_named) == 1 and not is_cron and same_named[0].versions[0] not in self._refused:
+                self._add_id(same_named[0], message.framework_id)
             return
 
         mine = next((mine for mine in self._sim.frameworks if mine.name == host), None)

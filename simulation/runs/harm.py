@@ -42,7 +42,7 @@ class Harm(NamedTuple):
 
 
 def check_calm_day(trial: Trial) -> None:
-    """Play a day without mishaps. Raises UnfitJob for a job that does not start even then."""
+    """Play a day without faults. Raises UnfitJob for a job that does not start even then."""
     sim = _play_day(trial)
     sim.tolerates_unfit_jobs = False
     sim.check_jobs_can_start()
@@ -50,7 +50,7 @@ def check_calm_day(trial: Trial) -> None:
     record = sim.read_record()
     for name, jobs in _jobs_by_name(record).items():
         if not _processes_of(record, jobs):
-            raise UnfitJob(f"{name} does not start beside the other jobs, even on a day without mishaps")
+            raise UnfitJob(f"{name} does not start beside the other jobs, even on a day without faults")
 
 
 def measure_day(trial: Trial) -> Harm:

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
-from mesos_actor.actors.master_parts import portions as master_portions
+from mesos_actor.actors.master_parts import chunks as master_chunks
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.protocol.ids import (
@@ -294,9 +294,9 @@ class Cluster(RuleBasedStateMachine):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("tasks_per_portion", [1, 2_000])
-def test_any_order_with_strict_accounting(tasks_per_portion: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(master_portions, "TASKS_PER_PORTION", tasks_per_portion)
+@pytest.mark.parametrize("tasks_per_chunk", [1, 2_000])
+def test_any_order_with_strict_accounting(tasks_per_chunk: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(master_chunks, "TASKS_PER_CHUNK", tasks_per_chunk)
     run_state_machine_as_test(Cluster, settings=settings(max_examples=20, stateful_step_count=25))
 
 

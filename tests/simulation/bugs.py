@@ -36,7 +36,7 @@ from mesos_actor.actors.master_parts.membership import history as recall
 from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
 from mesos_actor.actors.master_parts.membership.agents import Agents
 from mesos_actor.actors.master_parts.offers import ALLOCATION_LATE_US, Offers
-from mesos_actor.actors.master_parts.portions import PortionedWork
+from mesos_actor.actors.master_parts.chunks import ChunkedWork
 from mesos_actor.actors.master_parts.scheduling import Allocation, MatchingHosts, SchedulerCore
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
@@ -134,13 +134,13 @@ def a_missing_task_is_forgotten(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(master_agents, "find_missing", find_missing)
 
 
-def only_the_first_portion_is_done(patch: pytest.MonkeyPatch) -> None:
-    """What a master does in portions ends after the first one."""
+def only_the_first_chunk_is_done(patch: pytest.MonkeyPatch) -> None:
+    """What a master does in chunks ends after the first one."""
 
-    def in_portions(self: Any, ctx: Any, subject: Any, work: Any, node: Any = "") -> None:
+    def in_chunks(self: Any, ctx: Any, subject: Any, work: Any, node: Any = "") -> None:
         next(work, None)
 
-    patch.setattr(PortionedWork, "do", in_portions)
+    patch.setattr(ChunkedWork, "do", in_chunks)
 
 
 def the_driver_forgets_what_it_has_heard(patch: pytest.MonkeyPatch) -> None:

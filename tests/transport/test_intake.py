@@ -12,7 +12,7 @@ from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.ownership import SCHEDULERS_PRINCIPAL
 from mesos_actor.protocol.senders import UserBacklog
 from mesos_actor.transport.codec import Envelope
-from mesos_actor.transport.intake import LONG_PARCEL_BYTES, PORTION, SCHEDULERS_PORTIONS, Intake, Parcel
+from mesos_actor.transport.intake import LONG_PARCEL_BYTES, CHUNK, SCHEDULERS_CHUNKS, Intake, Parcel
 from mesos_actor.transport.security import CLUSTER
 
 BOB = Principal("bob")
@@ -26,7 +26,7 @@ def numbers(envelopes: list[object]) -> list[int]:
     return [envelope.message.term for envelope in envelopes]  # type: ignore[attr-defined]
 
 
-def test_a_short_question_waits_for_one_portion_of_everybody_else() -> None:
+def test_a_short_question_waits_for_one_chunk_of_everybody_else() -> None:
     intake = Intake()
     for n in range(100):
         intake.add("flooder", parcel("peer:f", 1_000 * n, 1_000))
@@ -35,7 +35,7 @@ def test_a_short_question_waits_for_one_portion_of_everybody_else() -> None:
     taken = [intake.pop() for _ in range(2)]
 
     assert [found.node for found, _ in taken] == ["peer:f", "peer:a"]
-    assert len(taken[0][1]) == PORTION
+    assert len(taken[0][1]) == CHUNK
 
 
 def test_the_backlog_of_users_names_the_heaviest_and_leaves_daemons_out() -> None:
@@ -78,7 +78,7 @@ def test_news_of_a_lost_link_come_behind_its_messages_and_are_never_dropped() ->
 
 def test_only_the_queues_of_daemons_are_the_backlog_of_the_process() -> None:
     intake = Intake()
-    envelopes = [Envelope("master", "a", "", Ping(Term(1)))] * (SCHEDULERS_PORTIONS * PORTION + 1)
+    envelopes = [Envelope("master", "a", "", Ping(Term(1)))] * (SCHEDULERS_CHUNKS * CHUNK + 1)
     intake.add("bob", parcel("peer:b", 0, 1_000), now_us=1)
     backlogs = [intake.daemons_since_us]
 

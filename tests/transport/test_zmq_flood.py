@@ -32,7 +32,7 @@ from mesos_actor.transport.codec import (
     Batch,
     encode_header,
 )
-from mesos_actor.transport.intake import MESSAGE_COST_BYTES, PORTION
+from mesos_actor.transport.intake import MESSAGE_COST_BYTES, CHUNK
 from mesos_actor.transport.security import CLUSTER, Keys
 from mesos_actor.transport.settings import TransportSettings
 from mesos_actor.transport.zmq_receiving import Receiver
@@ -269,7 +269,7 @@ def test_a_connection_that_we_made_is_held_back_and_nothing_of_it_is_lost(world:
     assert master.lost == agent.lost == []
 
 
-def test_messages_for_urgent_ports_pass_the_queue_unless_a_stranger_sends_them(
+def test_messages_for_urgent_ports_pass_the_queue_unless_an_unauthenticated_client_sends_them(
     world: ZmqWorld, keys: Keys, bob: Keys
 ) -> None:
     master, replica, stranger = world.listening(keys), world.end(keys), world.end(bob)
@@ -333,7 +333,7 @@ def test_the_queries_of_a_client_that_has_gone_are_dropped_but_not_its_requests(
     assert [found.message for found in master.delivered] == [request]
 
 
-def test_at_a_slow_process_nobody_stands_behind_more_than_a_portion_of_a_user(
+def test_at_a_slow_process_nobody_stands_behind_more_than_a_chunk_of_a_user(
     world: ZmqWorld, keys: Keys, bob: Keys
 ) -> None:
     master, user, agent = world.listening(keys), world.end(bob), world.end(keys)
@@ -357,7 +357,7 @@ def test_at_a_slow_process_nobody_stands_behind_more_than_a_portion_of_a_user(
     agent.send(address(master.node, "master"), Ping(Term(7)))
     world.run_until(lambda: master.delivered[-1].principal == CLUSTER)
 
-    assert len(master.delivered) - handled <= PORTION + 1
+    assert len(master.delivered) - handled <= CHUNK + 1
     for _ in range(200):
         run_slow_turn()
     assert len(master.delivered) == 201

@@ -241,7 +241,7 @@ def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[Source
         )
     )
     owned = [source for source in found if source[0].info.principal == found[0][0].info.principal]
-    if owned and _is_registered(owned[0][0]):  # its namesake in another role is another service
+    if owned and _is_registered(owned[0][0]):  # a service of that name in another role is another service
         ending = ending_of(owned[0][0].info.roles)
         owned = [source for source in owned if ending_of(source[0].info.roles) == ending]
     return [source for source in owned if source[0].info.name == service] or owned

@@ -21,7 +21,7 @@ from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.questions import Query, QueryResult, Refused
 
 PAUSE_US = 5_000
-"""Between two portions."""
+"""Between two chunks."""
 MAX_HOLD_US = 2_500_000
 """A client waits twice as long. After this, a query gets the positions and reasons that are known by then."""
 MAX_WAITING = 200
@@ -71,7 +71,7 @@ class ForecastQueries(TermPart):
 
     @timer("forecast")
     def go_on(self, ctx: Context, _rest: str) -> None:
-        """Answer one query, or else do one portion."""
+        """Answer one query, or else do one chunk."""
         if self._waiting and (not self.forecasts.is_busy or ctx.now_us >= self._waiting[0].deadline_us):
             asker, principal, query, _ = self._waiting.popleft()
             result = self._answer(ctx, principal, query)

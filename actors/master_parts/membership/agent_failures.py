@@ -18,7 +18,7 @@ from mesos_actor.actors.master_parts.membership import removals
 from mesos_actor.actors.master_parts.membership.history import History
 from mesos_actor.actors.master_parts.membership.slow_starts import apply_slow_starts
 from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.portions import PortionedWork, Portions
+from mesos_actor.actors.master_parts.chunks import ChunkedWork, Chunks
 from mesos_actor.actors.master_parts.reconciliation import (
     announcer_of_loss,
     explicit,
@@ -134,7 +134,7 @@ class AgentFailures(TermPart):
         self,
         tables: TermTables,
         registry: RegistryClient,
-        portions: PortionedWork,
+        chunks: ChunkedWork,
         sessions: Sessions,
         offers: Offers,
         history: History,
@@ -142,7 +142,7 @@ class AgentFailures(TermPart):
         super().__init__(tables)
         self.history = history
         self.registry = registry
-        self.portions = portions
+        self.chunks = chunks
         self.sessions = sessions
         self.offers = offers
         #: agents not heard from in this term, to be contacted in this round of `call`
@@ -262,7 +262,7 @@ class AgentFailures(TermPart):
         # After a restore, or an upgrade that shuts hosts out, an operator may still have to visit the hosts.
         if cluster.restore.is_recent(ctx.now_us, self.settings):
             return []
-        missing = (agent for agent in self._expected if not self.portions.is_under_way(("join", agent.agent_id)))
+        missing = (agent for agent in self._expected if not self.chunks.is_under_way(("join", agent.agent_id)))
         return [agent.agent_id for agent in missing if are_neighbours(agent.info.agent_release, releases.THIS)]
 
     def _recovery_ms(self) -> int:
@@ -437,7 +437,7 @@ class AgentFailures(TermPart):
 
     def is_busy(self, agent_id: AgentId) -> bool:
         """Whether the agent has a pending registry operation or is being removed."""
-        return self.registry.pending.about(("agent", agent_id)) is not None or self.portions.is_under_way(
+        return self.registry.pending.about(("agent", agent_id)) is not None or self.chunks.is_under_way(
             ("lose", agent_id)
         )
 
@@ -478,7 +478,7 @@ class AgentFailures(TermPart):
         text = f"Agent {record.agent_id} is unreachable"
         self.journal.add(ctx, "agent-unreachable", self._causes.pop(record.agent_id, ""), record.agent_id)
         work = self._remove_agent(ctx, record.agent_id, record, TaskState.UNREACHABLE, Reason.AGENT_REMOVED, text)
-        self.portions.do(ctx, ("lose", record.agent_id), work)
+        self.chunks.do(ctx, ("lose", record.agent_id), work)
         self.await_return(ctx, record)
 
     @handles(MarkAgentGone, sender=Sender.OPERATOR)
@@ -517,7 +517,7 @@ class AgentFailures(TermPart):
         if entry is not None and entry.connected:
             ctx.send(entry.address, ShutdownAgent(GONE_TEXT, end_tasks=True))
         self._report_unreachable_gone(ctx, record.agent_id, text)
-        self.portions.do(ctx, ("lose", record.agent_id), self._remove_gone(ctx, operation, record, text))
+        self.chunks.do(ctx, ("lose", record.agent_id), self._remove_gone(ctx, operation, record, text))
 
     def _retire_key(self, gone: AgentRecord) -> None:
         """Refuse the agent's key from now on, unless its host has another agent."""
@@ -529,7 +529,7 @@ class AgentFailures(TermPart):
         if all(map(cluster.is_gone, holders - {gone.agent_id})):
             cluster.keys.retired.add(gone.key_id)
 
-    def _remove_gone(self, ctx: Context, operation: Operation, record: AgentRecord, text: str) -> Portions[None]:
+    def _remove_gone(self, ctx: Context, operation: Operation, record: AgentRecord, text: str) -> Chunks[None]:
         """Remove a gone agent permanently. Notify the frameworks of its tasks, and reply to the requesters."""
         state = TaskState.GONE_BY_OPERATOR
         reason = Reason.AGENT_REMOVED_BY_OPERATOR
@@ -559,7 +559,7 @@ class AgentFailures(TermPart):
         if refused.reason == "unknown-agent":
             text = f"Agent {command.agent_id} is not in the registry"
             work = self._remove_agent(ctx, command.agent_id, None, TaskState.GONE, Reason.AGENT_REMOVED, text)
-            self.portions.do(ctx, ("lose", command.agent_id), work)
+            self.chunks.do(ctx, ("lose", command.agent_id), work)
         return False
 
     def _remove_agent(
@@ -570,7 +570,7 @@ class AgentFailures(TermPart):
         state: TaskState,
         reason: Reason,
         text: str,
-    ) -> Portions[Context]:
+    ) -> Chunks[Context]:
         """Remove an agent: rescind its offers, move its tasks to `state`, and notify the affected frameworks."""
         entry = self.cluster.agents.get(agent_id)
         if entry is None:
@@ -578,7 +578,7 @@ class AgentFailures(TermPart):
                 self.cluster.inactive_agents[agent_id] = record
                 self.cluster.changes.note(("agent", agent_id))
             return ctx
-        self.portions.give_up(("join", agent_id))
+        self.chunks.give_up(("join", agent_id))
         concerned: dict[FrameworkId, None] = dict.fromkeys((*entry.executors, *(t.framework_id for t in entry.tasks)))
         concerned |= dict.fromkeys(held.framework_id for held in self.outstanding.on_agent(agent_id))
         concerned |= entry.awaited_by
@@ -589,7 +589,7 @@ class AgentFailures(TermPart):
             self.cluster.changes.note(("agent", agent_id))
             self.scheduling.set_agent_active(agent_id, active=False)
         since_us = 0 if record is None else record.since_us
-        size = self.portions.portion_of(ctx)
+        size = self.chunks.chunk_of(ctx)
         while entry.tasks:
             for task in list(islice(entry.tasks, size)):
                 self._lose_task(ctx, task, state, reason, text, since_us)

@@ -19,7 +19,7 @@ from mesos_actor.actors.master_parts.membership.agent_failures import MACHINE_DO
 from mesos_actor.actors.master_parts.membership.history import History, shift_us, shifted
 from mesos_actor.actors.master_parts.membership.restores import Restores
 from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.portions import PortionedWork, Portions
+from mesos_actor.actors.master_parts.chunks import ChunkedWork, Chunks
 from mesos_actor.actors.master_parts.reconciliation import is_result_awaited, status_of
 from mesos_actor.actors.master_parts.reconciliation import known as known_status
 from mesos_actor.actors.master_parts.resource_operations import ResourceOperations
@@ -267,7 +267,7 @@ class Agents(TermPart):
         self,
         tables: TermTables,
         registry: RegistryClient,
-        portions: PortionedWork,
+        chunks: ChunkedWork,
         sessions: Sessions,
         offers: Offers,
         failures: AgentFailures,
@@ -277,7 +277,7 @@ class Agents(TermPart):
     ) -> None:
         super().__init__(tables)
         self.registry = registry
-        self.portions = portions
+        self.chunks = chunks
         self.sessions = sessions
         self.offers = offers
         self.failures = failures
@@ -307,13 +307,13 @@ class Agents(TermPart):
             return
 
         work = self._validate(ctx, PendingRequest(sender, LOCAL, message), message)
-        self.portions.do(ctx, ("join", message.agent_id), work, node_of(sender))
+        self.chunks.do(ctx, ("join", message.agent_id), work, node_of(sender))
 
-    def _validate(self, ctx: Context, request: PendingRequest, message: RegisterAgent) -> Portions[None]:
+    def _validate(self, ctx: Context, request: PendingRequest, message: RegisterAgent) -> Chunks[None]:
         """Refuse a registration that is invalid or meant for another master; otherwise register the agent."""
         sender = request.sender
         tasks = message.tasks
-        size = self.portions.portion_of(ctx)
+        size = self.chunks.chunk_of(ctx)
         is_ours = message.cluster_id in ("", self.term.cluster_id)
         if is_ours and message.term < self.term.number and not self._is_first(message):
             # Before the costly validation: every agent begins like this after a failover.
@@ -351,7 +351,7 @@ class Agents(TermPart):
     def _register(self, ctx: Context, request: PendingRequest, message: RegisterAgent) -> None:
         """Register the agent, through the registry if needed. A known, unchanged agent is admitted at once."""
         entry = self.cluster.agents.get(message.agent_id) or self.cluster.agent_with.get(message.registration)
-        if entry is not None and self.portions.is_under_way(("lose", entry.agent_id)):
+        if entry is not None and self.chunks.is_under_way(("lose", entry.agent_id)):
             return  # the agent retries, and is validated again then
         if entry is None or entry.registration != message.registration:
             self._register_absent(ctx, request, message)
@@ -491,9 +491,9 @@ class Agents(TermPart):
 
     def _join(self, ctx: Context, sender: Address, message: RegisterAgent, entry: AgentEntry) -> None:
         work = self._merge_report(ctx, sender, message, entry)
-        self.portions.do(ctx, ("join", entry.agent_id), work, node_of(sender))
+        self.chunks.do(ctx, ("join", entry.agent_id), work, node_of(sender))
 
-    def _merge_report(self, ctx: Context, sender: Address, message: RegisterAgent, entry: AgentEntry) -> Portions[None]:
+    def _merge_report(self, ctx: Context, sender: Address, message: RegisterAgent, entry: AgentEntry) -> Chunks[None]:
         """Merge the agent's reported state into the master's, and send the resulting notifications."""
         has_broken = entry.address == sender and not entry.connected and message.reports >= 0  # it has not restarted
         self._disconnect_other(ctx, sender, entry)
@@ -504,16 +504,16 @@ class Agents(TermPart):
         by_us = shift_us(message.time_us, ctx.now_us)
         joined = Rejoined()
         tasks = message.tasks
-        size = self.portions.portion_of(ctx)
+        size = self.chunks.chunk_of(ctx)
         if max(len(tasks), len(entry.tasks)) > size:
             if entry.connected:
-                self.failures.disconnect_agent(ctx, entry)  # nothing is launched there between the portions
+                self.failures.disconnect_agent(ctx, entry)  # nothing is launched there between the chunks
             self.failures.await_registration(ctx, entry)
         for at in range(0, len(tasks), size):
             if at:
                 ctx = yield
-            portion = tasks[at : at + size]
-            returned, held = merge_tasks(joined, self.cluster, entry, portion, ctx.now_us, by_us)
+            chunk = tasks[at : at + size]
+            returned, held = merge_tasks(joined, self.cluster, entry, chunk, ctx.now_us, by_us)
             self._add_used(ctx, entry, held)
             self.restores.report_tasks(ctx, returned)
             self.journal.tasks_reported(ctx, entry, joined.ended)
@@ -529,7 +529,7 @@ class Agents(TermPart):
         self.cluster.wake_for_missing_tasks(entry)
         if entry.address != sender:
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-lost")
-        if other := self._disconnect_other(ctx, sender, entry):  # again: one may have registered between portions
+        if other := self._disconnect_other(ctx, sender, entry):  # again: one may have registered between chunks
             other.displaced_us = (*other.displaced_us[-1:], ctx.now_us)
         self._note_return(ctx, entry)
         _note_link(ctx, entry, sender, has_broken, bool(joined.launched))
@@ -545,7 +545,7 @@ class Agents(TermPart):
         self.liveness.watch(entry.agent_id)
         self._confirm_registration(ctx, sender, message, entry, joined)
         for framework_id in joined.named:
-            if framework_id not in self.cluster.frameworks or self.portions.is_removed(framework_id):
+            if framework_id not in self.cluster.frameworks or self.chunks.is_removed(framework_id):
                 ctx.send(sender, ShutdownFramework(self.term.number, framework_id))
                 self.cluster.stopping.setdefault(entry.agent_id, set()).add(framework_id)
         self._correct_owners(ctx, entry, message)

@@ -16,7 +16,7 @@ from mesos_actor.actors.master_parts.problems.problem import Problem, command, c
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.actors.master_parts.state.losses import at_stake
 from mesos_actor.actors.master_parts.state.move_rules import is_held, peer_of
-from mesos_actor.actors.master_parts.state.namesakes import find_superseded, find_unlisted
+from mesos_actor.actors.master_parts.state.reinstalled_hosts import find_superseded, find_unlisted
 from mesos_actor.actors.master_parts.state.slow_hosts import SlowHosts
 from mesos_actor.protocol.access import first_role
 from mesos_actor.protocol.ids import AgentId

@@ -44,7 +44,7 @@ class Occupant(msgspec.Struct, eq=False):
 
 
 class Cost(enum.IntEnum):
-    """What the end of a victim costs its owner. A preemption takes a dearer one only if the cheaper are not enough."""
+    """What the end of a victim costs its owner. A preemption takes a more expensive one only if the cheaper are not enough."""
 
     BATCH = enum.auto()
     """Anything but the room of a service's copy."""

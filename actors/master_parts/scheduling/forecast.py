@@ -1,6 +1,6 @@
 """The position, the reason and the expected start of each waiting job. A forecast decides nothing.
 
-A forecast is made in portions, so that no question holds up the leader. It has these stages:
+A forecast is made in chunks, so that no question holds up the leader. It has these stages:
 
 1. The jobs get positions in the order in which fair share will take them. Those that no host could ever take come last,
    with that reason. This needs no look at any running task, and is published at once.
@@ -41,7 +41,7 @@ from mesos_actor.protocol.ids import FrameworkId, id_number
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.queue import WaitReason
 
-WORK_PER_PORTION = 2_500
+WORK_PER_CHUNK = 2_500
 """What one turn of the leader spends on a forecast, apart from finishing one host or one job. A unit is about 6 us."""
 WORK_PER_JOB = 2
 MAX_WORK = 40_000
@@ -123,8 +123,8 @@ class Forecaster:
         return len(self._state.kinds.zero) != self._kind_count
 
     def advance(self) -> None:
-        """Do one portion of the work."""
-        max_work = self.work + WORK_PER_PORTION
+        """Do one chunk of the work."""
+        max_work = self.work + WORK_PER_CHUNK
         if not self.is_void:
             for _ in self._steps:
                 if self.work >= max_work:
@@ -395,8 +395,8 @@ class Forecaster:
 class Forecasts:
     """Keeps the last finished forecast, and makes the next when somebody asks.
 
-    A question does one portion of the work, which is all of it in a small cluster. While `is_busy`, the master calls
-    `advance` for the further portions. `flush` tells the scheduler core of the tasks that have ended in this turn.
+    A question does one chunk of the work, which is all of it in a small cluster. While `is_busy`, the master calls
+    `advance` for the further chunks. `flush` tells the scheduler core of the tasks that have ended in this turn.
     """
 
     def __init__(self, state: SchedulingState, flush: Callable[[], None]) -> None:
@@ -452,7 +452,7 @@ class Forecasts:
             self._trials.append(forecaster)
 
     def advance(self, now_us: int) -> None:
-        """Do the next portion of the work that is under way."""
+        """Do the next chunk of the work that is under way."""
         self._flush()
         if self._next is not None:
             self._advance_next(self._next, now_us)

@@ -42,7 +42,7 @@ from mesos_actor.features.calls.shell.wire import BEGUN, RESULTS, WorkerSettings
 from mesos_actor.features.calls.values import SEED_BYTES, Keeping
 from mesos_actor.features.job_client.shell.programs import TIMEOUT_S, ProgramJob
 from mesos_actor.features.jobs.shell.watchdog import Watchdog
-from mesos_actor.features.jobs.specs.entrances import CALLS
+from mesos_actor.features.jobs.specs.front_ends import CALLS
 from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.durations import duration_ms

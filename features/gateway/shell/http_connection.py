@@ -2,7 +2,7 @@
 
 aiohttp alone reads whatever arrives, and drops a client's requests when the client closes. This module adds two rules:
 
-- aiohttp gets the next slice of input only when it has used up the last one. So the input of strangers can be paced,
+- aiohttp gets the next slice of input only when it has used up the last one. So the input of unauthenticated clients can be paced,
   and the memory of each connection is known.
 - aiohttp learns that the client has closed only after the requests that had arrived are served. A native driver exits
   without waiting for the response to its TEARDOWN.
@@ -28,12 +28,12 @@ from mesos_actor.protocol.validation.network import unmapped
 MAX_HEADER_BYTES = 64 << 10
 """Limit on the URL and headers of one request."""
 MAX_HEADERS = 100
-MAX_PIPELINED_OF_STRANGER = 3
-"""A stranger that sends more requests at once is disconnected."""
+MAX_PIPELINED_UNAUTHENTICATED = 3
+"""An unauthenticated client that sends more requests at once is disconnected."""
 REQUEST_TIMEOUT_S = 60.0
 """How long a request may take to arrive, once it has begun."""
 SERVER_NAME = "mesos-actor"
-"""aiohttp always sends a Server header, and its own would tell strangers the versions of Python and aiohttp."""
+"""aiohttp always sends a Server header, and its own would tell unauthenticated clients the versions of Python and aiohttp."""
 NEVER_S = 1e9
 IDLE_ITERATIONS = 5
 """aiohttp does not tell whether it holds another request. It takes up to three iterations of the loop to start on one,
@@ -45,7 +45,7 @@ def _is_our_fault(record: logging.LogRecord) -> bool:
     return not isinstance(error, HttpProcessingError | web.RequestPayloadError | ConnectionError)
 
 
-# aiohttp logs a traceback for each malformed request, with which a stranger could fill the disk.
+# aiohttp logs a traceback for each malformed request, with which an unauthenticated client could fill the disk.
 _LOGGER = logging.getLogger(__name__)
 _LOGGER.addFilter(_is_our_fault)
 
@@ -163,7 +163,7 @@ class HttpConnection(PacedInput):
             logger=_LOGGER,
             access_log=cast(logging.Logger, None),  # aiohttp documents None, but its annotation lacks it
             keepalive_timeout=NEVER_S,
-            auto_decompress=False,  # aiohttp would also decompress for strangers
+            auto_decompress=False,  # aiohttp would also decompress for unauthenticated clients
             max_headers=MAX_HEADERS,
             # Our limit on the whole head is reached before these limits on its lines.
             max_line_size=READ_BYTES,
@@ -298,7 +298,7 @@ class HttpConnection(PacedInput):
         if self._idle_check is not None:
             self._idle_check.cancel()
         self._slice_requests += 1
-        if self._slice_requests > MAX_PIPELINED_OF_STRANGER and self.turns.is_stranger(self):
+        if self._slice_requests > MAX_PIPELINED_UNAUTHENTICATED and self.turns.is_unauthenticated(self):
             self.abort()
 
         self._exchange = self._server.make_exchange(self, request)

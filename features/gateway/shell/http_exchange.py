@@ -63,7 +63,7 @@ class Exchange:
         self.more = server.streams_requests and self.headers.get("content-type") == STREAMED
         """Whether the body is passed on as it arrives."""
         self.principal = Principal("")
-        self.stranger_body_bytes = 0
+        self.unauthenticated_body_bytes = 0
         """How much of the body is kept if the request has no principal."""
         self._server = server
         self._request = request
@@ -206,7 +206,7 @@ class Exchange:
             self.connection.note_progress(len(data))
 
         if not self.principal:
-            self.body += data[: self.stranger_body_bytes - len(self.body)]
+            self.body += data[: self.unauthenticated_body_bytes - len(self.body)]
         elif not self.more:
             self.body += data
         elif data:

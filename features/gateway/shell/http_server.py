@@ -237,7 +237,7 @@ class HttpServer:
 
 # -- limits for each principal -----------------------------------------------------------------------------------------
 
-MAX_STRANGERS = 256
+MAX_UNAUTHENTICATED = 256
 """Limit on unauthenticated connections. A further one closes the oldest of the origin that has most."""
 MAX_CONNECTIONS = TransportSettings().max_client_connections
 """Limit on the connections of one principal, as for ZeroMQ clients. A further one is closed."""
@@ -252,11 +252,11 @@ class Accounts:
     def __init__(self, report: Callable[[Principal, str], None]) -> None:
         self._report = report
         self.principals: dict[HttpConnection, Principal] = {}
-        """The account of each connection; empty for strangers."""
+        """The account of each connection; empty for unauthenticated clients."""
         #: The buffered bytes of each account's connections when last measured, oldest connection first.
         self._buffered: dict[Principal, dict[HttpConnection, int]] = {}
         self._total_bytes: Counter[Principal] = Counter()
-        self._strangers: ByOrigin[HttpConnection] = ByOrigin(MAX_STRANGERS)
+        self._unauthenticated: ByOrigin[HttpConnection] = ByOrigin(MAX_UNAUTHENTICATED)
         self._max_connections = min(MAX_CONNECTIONS, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2)
 
     def assign(self, connection: HttpConnection, principal: Principal) -> None:
@@ -271,12 +271,12 @@ class Accounts:
         account[connection] = 0
         if principal and len(account) > self._max_connections:
             self._abort(connection, "connections")
-        elif not principal and (displaced := self._strangers.add(connection, connection.origin)):
+        elif not principal and (displaced := self._unauthenticated.add(connection, connection.origin)):
             self._abort(displaced, "connections")
 
     def remove(self, connection: HttpConnection) -> None:
         """Forget the connection, if it is known."""
-        self._strangers.discard(connection)
+        self._unauthenticated.discard(connection)
         principal = self.principals.pop(connection, None)
         if principal is not None:
             self._total_bytes[principal] -= self._buffered[principal].pop(connection)

@@ -1,7 +1,7 @@
-"""Limits the time that reading and parsing the input of strangers (unauthenticated clients) take from the event loop.
+"""Limits the time that reading and parsing the input of unauthenticated clients take from the event loop.
 
 The cost of input depends on its form: a read of one-byte chunks takes a thousand times as long as a plain one. So it
-is parsed in slices and timed. All strangers together get at most half of the time, and BURST_S at once. Beyond that,
+is parsed in slices and timed. All unauthenticated clients together get at most half of the time, and BURST_S at once. Beyond that,
 their connections are not read, and take turns with what they have received.
 """
 
@@ -16,25 +16,25 @@ from typing import Any, cast
 from mesos_actor.features.gateway.shell.cpu_time import work_ns
 
 BURST_S = 0.002
-"""CPU time that strangers may use without a pause."""
+"""CPU time that unauthenticated clients may use without a pause."""
 SLICE_BYTES = 4 << 10
 """Parsed without interruption, in less than a millisecond."""
 READ_BYTES = 256 << 10
 SHORT_READ_BYTES = 1 << 10
-"""The size of a read (as in asyncio), and of one for a stranger that must wait, which bounds its unparsed input."""
+"""The size of a read (as in asyncio), and of one for an unauthenticated client that must wait, which bounds its unparsed input."""
 MAX_SLICES_PER_TURN = 16
 """Each slice may resume a connection, and the cost of its next read is known only afterwards."""
 
 
 class InputTurns:
-    """The input time of the strangers of one server. `is_stranger` returns whether a connection is one."""
+    """The input time of the unauthenticated clients of one server. `is_unauthenticated` returns whether a connection is such a client."""
 
-    def __init__(self, is_stranger: Callable[[Any], bool]) -> None:
-        self.is_stranger = is_stranger
+    def __init__(self, is_unauthenticated: Callable[[Any], bool]) -> None:
+        self.is_unauthenticated = is_unauthenticated
         self.buffer = memoryview(bytearray(READ_BYTES))
         """Shared by all connections; each copies what it has read."""
-        #: When strangers will have paused for as long as they have worked, by the monotonic clock.
-        self._rested_s = 0.0
+        #: When unauthenticated clients will have paused for as long as they have worked, by the monotonic clock.
+        self._throttled_until_s = 0.0
         #: What they have used in this iteration of the loop. Others' work in it is no rest.
         self._used_s = 0.0
         #: The connections with unparsed input, in order.
@@ -43,21 +43,21 @@ class InputTurns:
 
     def is_free(self, connection: PacedInput) -> bool:
         """Return whether the connection's input may be parsed now."""
-        return not self.is_stranger(connection) or (not self._is_scheduled and self._pause_s() <= 0)
+        return not self.is_unauthenticated(connection) or (not self._is_scheduled and self._pause_s() <= 0)
 
     def _pause_s(self) -> float:
-        return max(self._rested_s - time.monotonic(), self._used_s) - BURST_S
+        return max(self._throttled_until_s - time.monotonic(), self._used_s) - BURST_S
 
     def charge(self, connection: PacedInput, since_ns: int) -> None:
-        """Count the CPU time since `since_ns`, a value of `work_ns`, if the connection is a stranger."""
-        if not self.is_stranger(connection):
+        """Count the CPU time since `since_ns`, a value of `work_ns`, if the connection is unauthenticated."""
+        if not self.is_unauthenticated(connection):
             return
         now_s = time.monotonic()
         used_s = (work_ns() - since_ns) / 1e9
         if not self._used_s:
             asyncio.get_running_loop().call_soon(self._end_iteration)
         self._used_s += used_s
-        self._rested_s = max(self._rested_s, now_s - used_s) + 2 * used_s
+        self._throttled_until_s = max(self._throttled_until_s, now_s - used_s) + 2 * used_s
 
     def _end_iteration(self) -> None:
         self._used_s = 0.0
@@ -139,7 +139,7 @@ class PacedInput(asyncio.BufferedProtocol, ABC):
 
     def _offer_input(self) -> None:
         if self.unparsed and self.wants_input:
-            # The first slice has the credentials. If it waited, newer strangers could displace the connection.
+            # The first slice has the credentials. If it waited, newer unauthenticated clients could displace the connection.
             if self._is_new or self.turns.is_free(self):
                 self.take_turn()
             else:
@@ -154,7 +154,7 @@ class PacedInput(asyncio.BufferedProtocol, ABC):
         self.wants_input = False
 
         since_ns = work_ns()
-        size_bytes = SLICE_BYTES if self.turns.is_stranger(self) else READ_BYTES
+        size_bytes = SLICE_BYTES if self.turns.is_unauthenticated(self) else READ_BYTES
         data = self.unparsed[:size_bytes]
         del self.unparsed[:size_bytes]
         self.parse(data)
@@ -162,8 +162,8 @@ class PacedInput(asyncio.BufferedProtocol, ABC):
         self.limit_unparsed()
 
     def limit_unparsed(self) -> None:
-        """Pause or resume reading. Call this also when the client is no longer a stranger."""
-        allowed_bytes = 0 if self.turns.is_stranger(self) else READ_BYTES
+        """Pause or resume reading. Call this also when the client is no longer unauthenticated."""
+        allowed_bytes = 0 if self.turns.is_unauthenticated(self) else READ_BYTES
         if len(self.unparsed) > allowed_bytes:
             self.hold("unparsed")
         else:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from mesos_actor.features.job_client.shell import advice
 from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, questions_of, with_memory
 from mesos_actor.features.jobs.shell.time_limits import with_default_time_limits
-from mesos_actor.features.jobs.specs.entrances import CRON, SERVICE, Entrance
+from mesos_actor.features.jobs.specs.front_ends import CRON, SERVICE, FrontEnd
 from mesos_actor.features.jobs.specs.fields import archives_in
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.features.jobs.specs.notify import NOTIFY_QUERY
@@ -41,7 +41,7 @@ class Admitted(NamedTuple):
 
 def admit(
     cluster: Connection,
-    entrance: Entrance,
+    front_end: FrontEnd,
     data: Table,
     spec: BatchSpec | ServiceSpec,
     *,
@@ -55,7 +55,7 @@ def admit(
 
     Args:
         cluster: Where the job is to run.
-        entrance: How the job has come in.
+        front_end: How the job has come in.
         data: The job's keys, with the contents of its local files. They are not changed.
         spec: The valid form of `data`.
         passed: The names of this process's variables that the tasks get.
@@ -69,7 +69,7 @@ def admit(
         Unavailable: No master answers.
     """
     shapes = shapes_of(spec)
-    _check_scripts(entrance, shapes)
+    _check_scripts(front_end, shapes)
     if passed:
         from mesos_actor.features.job_client.shell.own_variables import read
 
@@ -84,9 +84,9 @@ def admit(
         data = data | {"parent": job_id(cluster, spec.parent)}
 
     if isinstance(spec, BatchSpec):
-        if entrance.defaults == "stored":
+        if front_end.defaults == "stored":
             data = _with_defaults(cluster, spec, data)
-        elif entrance.defaults == "checked" and any(group.time_limit for group in spec.task):
+        elif front_end.defaults == "checked" and any(group.time_limit for group in spec.task):
             cluster.ask(partial(with_default_time_limits, spec=spec, data=data))
 
     # A registry may deny the image, which is better known before a large folder has been sent.
@@ -122,11 +122,11 @@ def shapes_of(spec: BatchSpec | ServiceSpec) -> Sequence[GroupShape]:
     return [*spec.task, *worker_specs(spec)]
 
 
-def _check_scripts(entrance: Entrance, shapes: Sequence[GroupShape]) -> None:
+def _check_scripts(front_end: FrontEnd, shapes: Sequence[GroupShape]) -> None:
     try:
         advice.refuse_slurm_scripts(shapes)
     except InvalidInput as error:
-        if entrance not in (CRON, SERVICE):
+        if front_end not in (CRON, SERVICE):
             raise
         tell(str(error))  # such a file has been valid, and job files stay valid (docs/reference/compatibility.md)
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import Applied
 
 
-class Misfit(NamedTuple):
+class UnsupportedOption(NamedTuple):
     """An option that means nothing for one kind of file."""
 
     kind: FileKind
@@ -26,16 +26,16 @@ class Misfit(NamedTuple):
     next_step: str
 
 
-MISFITS = (
-    Misfit(FileKind.BATCH, "wait", "leave it out, and then use: mesos-actor wait JOB"),
-    Misfit(FileKind.CRON_JOB, "wait", "leave it out, and see its runs with: mesos-actor cron history NAME"),
-    Misfit(FileKind.CRON_JOB, "dry_run", "leave it out: a file with a mistake changes nothing"),
-    Misfit(FileKind.POOL, "wait", "leave it out, and see its hosts with: mesos-actor pool show NAME"),
-    Misfit(FileKind.POOL, "dry_run", "to try the pool on past jobs, use: mesos-actor what-if --history --pool FILE"),
-    Misfit(FileKind.POOL, "role", "leave it out: a pool belongs to no role"),
-    Misfit(FileKind.TEAMS, "wait", "leave it out: the teams change at once"),
-    Misfit(FileKind.TEAMS, "role", "leave it out: the file names its roles"),
-    *(Misfit(kind, "force", "leave it out: it is only for teams") for kind in FileKind if kind is not FileKind.TEAMS),
+UNSUPPORTED_OPTIONS = (
+    UnsupportedOption(FileKind.BATCH, "wait", "leave it out, and then use: mesos-actor wait JOB"),
+    UnsupportedOption(FileKind.CRON_JOB, "wait", "leave it out, and see its runs with: mesos-actor cron history NAME"),
+    UnsupportedOption(FileKind.CRON_JOB, "dry_run", "leave it out: a file with a mistake changes nothing"),
+    UnsupportedOption(FileKind.POOL, "wait", "leave it out, and see its hosts with: mesos-actor pool show NAME"),
+    UnsupportedOption(FileKind.POOL, "dry_run", "to try the pool on past jobs, use: mesos-actor what-if --history --pool FILE"),
+    UnsupportedOption(FileKind.POOL, "role", "leave it out: a pool belongs to no role"),
+    UnsupportedOption(FileKind.TEAMS, "wait", "leave it out: the teams change at once"),
+    UnsupportedOption(FileKind.TEAMS, "role", "leave it out: the file names its roles"),
+    *(UnsupportedOption(kind, "force", "leave it out: it is only for teams") for kind in FileKind if kind is not FileKind.TEAMS),
 )
 
 
@@ -55,10 +55,10 @@ def apply_file(
         kind = kind_of_file(source.written)
 
     given = {"role": role != "*", "wait": wait, "dry_run": dry_run, "force": force}
-    for misfit in MISFITS:
-        if misfit.kind is kind and given[misfit.parameter]:
-            option = "--" + misfit.parameter.replace("_", "-")
-            raise InvalidInput(f"{option} is not for a {kind.value}, which {source.name} describes; {misfit.next_step}")
+    for unsupported in UNSUPPORTED_OPTIONS:
+        if unsupported.kind is kind and given[unsupported.parameter]:
+            option = "--" + unsupported.parameter.replace("_", "-")
+            raise InvalidInput(f"{option} is not for a {kind.value}, which {source.name} describes; {unsupported.next_step}")
 
     # A short command's time is that of its imports, so only the code for this kind is loaded.
     match kind:

@@ -12,7 +12,7 @@ from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.features.jobs.shell.lookup import attempts_of, label, runs_of
 from mesos_actor.features.jobs.specs.cron import cron_spec
-from mesos_actor.features.jobs.specs.entrances import CRON
+from mesos_actor.features.jobs.specs.front_ends import CRON
 from mesos_actor.features.jobs.summary import CRON_LABEL, has_ended
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
@@ -33,7 +33,7 @@ def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> Applied:
 
     data = jobs.with_role(cluster, source.data, role)
     is_role_chosen = "role" in source.data or data["role"] != spec.role
-    jobs.check_namesakes(cluster, "cron", spec.name, data["role"], is_role_chosen=is_role_chosen)
+    jobs.check_name_in_other_roles(cluster, "cron", spec.name, data["role"], is_role_chosen=is_role_chosen)
     spec = cron_spec(data).batch
 
     def read_current() -> object:

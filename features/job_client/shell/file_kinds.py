@@ -18,7 +18,7 @@ class FileKind(enum.Enum):
     TEAMS = "list of teams"
 
 
-TELLING_KEYS = {
+FILE_KIND_BY_KEY = {
     "schedule": FileKind.CRON_JOB,
     "task": FileKind.BATCH,
     "max": FileKind.POOL,
@@ -39,26 +39,26 @@ def kind_of_file(written: Any) -> FileKind:
     if "id" in keys and "name" not in keys:
         raise InvalidInput("id: this looks like a file of Marathon; convert it with: mesos-actor service import FILE")
 
-    telling = [key for key in TELLING_KEYS if key in keys and PART_OF.get(key) not in keys]
-    if not telling:
+    deciding_keys = [key for key in FILE_KIND_BY_KEY if key in keys and PART_OF.get(key) not in keys]
+    if not deciding_keys:
         raise InvalidInput(
             "cannot tell what this file describes. Give a service a `command` or `shell`, a batch a [[task]], a cron "
             "job a `schedule`, a pool its `max`, or a team its [teams.NAME]; see docs/reference/job-files.md. "
             "A file of settings is for: mesos-actor start --config FILE"
         )
 
-    first = telling[0]
-    kind = TELLING_KEYS[first]
-    for key in telling:
-        if TELLING_KEYS[key] is not kind:
+    first = deciding_keys[0]
+    kind = FILE_KIND_BY_KEY[first]
+    for key in deciding_keys:
+        if FILE_KIND_BY_KEY[key] is not kind:
             raise InvalidInput(_conflict(first, key))
     return kind
 
 
 def _conflict(first: str, second: str) -> str:
     """Return the error for a file with the keys of two kinds. It begins with a key, by which it gets its line."""
-    first_kind = TELLING_KEYS[first]
-    second_kind = TELLING_KEYS[second]
+    first_kind = FILE_KIND_BY_KEY[first]
+    second_kind = FILE_KIND_BY_KEY[second]
     step = "remove one of the two keys"
     if first_kind in (FileKind.BATCH, FileKind.CRON_JOB) and second in ("command", "shell", "container"):
         step = f"move `{second}` below a [[task]], or {step}"

@@ -62,14 +62,14 @@ def is_in_team(job: JobRow, role: str) -> bool:
     return qualified_name("", job["roles"]) == qualified_name("", [role])
 
 
-def check_namesakes(cluster: Connection, kind: str, name: str, role: str, *, is_role_chosen: bool) -> None:
+def check_name_in_other_roles(cluster: Connection, kind: str, name: str, role: str, *, is_role_chosen: bool) -> None:
     """Say so if a new job has the name of one in another role. Raises InvalidInput unless the user or the access table
     has chosen `role`: an operator who applies a team's file would start it again, with all rights."""
-    namesakes = [job for job in named(cluster, name) if submitted_kind(job) == kind and job["name"] == name]
-    if not namesakes or any(is_in_team(job, role) for job in namesakes):
+    same_named = [job for job in named(cluster, name) if submitted_kind(job) == kind and job["name"] == name]
+    if not same_named or any(is_in_team(job, role) for job in same_named):
         return
 
-    other = namesakes[0]["roles"][0]
+    other = same_named[0]["roles"][0]
     if not is_role_chosen:
         same = 'write role = "*"' if other == "*" else f"add --role {other}"
         raise InvalidInput(

@@ -39,7 +39,7 @@ async def _ask_hosts(
     answers: dict[ContainerId, Message] = {}
 
     async def ask(host: AgentId) -> None:
-        for framework_id, containers in _portions(by_host[host]):
+        for framework_id, containers in _chunks(by_host[host]):
             request = kind(new_id(), framework_id, containers)
             answer = await client.ask(addresses[host], request, request.operation_id, timeout_s)
             if answer is None:
@@ -50,7 +50,7 @@ async def _ask_hosts(
     return answers
 
 
-def _portions(tasks: Sequence[LocatedTask]) -> Iterator[tuple[FrameworkId, tuple[ContainerId, ...]]]:
+def _chunks(tasks: Sequence[LocatedTask]) -> Iterator[tuple[FrameworkId, tuple[ContainerId, ...]]]:
     """One request is about one attempt of a job."""
     for framework_id in dict.fromkeys(task["framework_id"] for task in tasks):
         containers = tuple(task["container_id"] for task in tasks if task["framework_id"] == framework_id)

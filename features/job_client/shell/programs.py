@@ -10,7 +10,7 @@ from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.features.job_client.shell.admission import admit
 from mesos_actor.features.job_client.shell.image_pins import ImagePins
 from mesos_actor.features.job_client.shell.local_files import checked_batch, with_local_files
-from mesos_actor.features.jobs.specs.entrances import Entrance
+from mesos_actor.features.jobs.specs.front_ends import FrontEnd
 from mesos_actor.features.jobs.specs.fields import archives_in
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec
 from mesos_actor.features.jobs.specs.options import STAND_IN, batch_of, check_options, errors_by_option, with_options
@@ -33,10 +33,10 @@ class ProgramJob:
     of those steps gets no answer. Notices become warnings in `log`.
     """
 
-    def __init__(self, cluster: Connection, entrance: Entrance, options: Mapping[str, Any], log: Log) -> None:
-        check_options(entrance, options)
+    def __init__(self, cluster: Connection, front_end: FrontEnd, options: Mapping[str, Any], log: Log) -> None:
+        check_options(front_end, options)
         self._cluster = cluster
-        self._entrance = entrance
+        self._front_end = front_end
         self._log = log
         written = batch_of("job", {**options, **STAND_IN})
         written.setdefault("failover_timeout", FAILOVER_TIMEOUT_S)
@@ -82,7 +82,7 @@ class ProgramJob:
         with errors_by_option(), notices_to(self._warn):
             spec = checked_batch(data, data)
             admitted, _ = admit(
-                self._cluster, self._entrance, data, spec, pins=self._pins, are_archives_sent=are_archives_sent
+                self._cluster, self._front_end, data, spec, pins=self._pins, are_archives_sent=are_archives_sent
             )
             if admitted != data:
                 spec = batch_spec(admitted)

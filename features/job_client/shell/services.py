@@ -20,7 +20,7 @@ from mesos_actor.features.job_client.shell.rollouts import (
 from mesos_actor.features.job_client.shell.service_file import Definition, located, read_services
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.shell.names import the_only
-from mesos_actor.features.jobs.specs.entrances import SERVICE
+from mesos_actor.features.jobs.specs.front_ends import SERVICE
 from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
@@ -82,7 +82,7 @@ def _with_role(cluster: Connection, service: Definition, role: str) -> Definitio
     volume_owner = service.spec.name if service.spec.volume else ""
     data = jobs.with_role(cluster, service.data, role, volume_owner)
     is_role_chosen = "role" in service.data or role != "*" or data["role"] != service.spec.role
-    jobs.check_namesakes(cluster, "service", service.spec.name, data["role"], is_role_chosen=is_role_chosen)
+    jobs.check_name_in_other_roles(cluster, "service", service.spec.name, data["role"], is_role_chosen=is_role_chosen)
     return service._replace(data=data, spec=service_spec(data))
 
 

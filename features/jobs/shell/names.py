@@ -103,7 +103,7 @@ async def _choose_job(client: Client, word: str, jobs: Sequence[JobRow], suffix:
     asker = access["asker"]
     own = [job for job in jobs if job["principal"] == asker]
     if not own:
-        own = [job for job in await _own_namesakes(client, word, jobs[0], asker) if kind in ("", kind_of(job))]
+        own = [job for job in await _own_jobs_of_name(client, word, jobs[0], asker) if kind in ("", kind_of(job))]
     if _are_one_shared_job([*jobs, *own]):
         return the_only(word, jobs, suffix)
 
@@ -113,7 +113,7 @@ async def _choose_job(client: Client, word: str, jobs: Sequence[JobRow], suffix:
     return job
 
 
-async def _own_namesakes(client: Client, word: str, other: JobRow, asker: str) -> list[JobRow]:
+async def _own_jobs_of_name(client: Client, word: str, other: JobRow, asker: str) -> list[JobRow]:
     """Return the asker's ended jobs that `word` means as well as it means the job `other`."""
     name = other["name"]
     is_plain_name = name.lower().startswith(word.lower()) or name == plain_name(word, word)
@@ -299,7 +299,7 @@ async def _by_job_name(client: Client, word: str, tasks: Sequence[TaskRow]) -> J
     groups = {instance.rpartition(".")[0] for instance in instances}
     part = f"{groups.pop() if len(groups) == 1 else job['name']}.{index}"  # an only group may have any name
 
-    # An instance that has not started is not that of a namesake.
+    # An instance that has not started is not that of another job with the same name.
     is_other_task = part not in instances and any(task["framework_name"] != job["name"] for task in tasks)
     return None if is_other_task and not name.isdecimal() else JobTarget(job, part)
 

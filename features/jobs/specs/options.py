@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Literal, Protocol, TypedDict
 
-from mesos_actor.features.jobs.specs.entrances import Entrance
+from mesos_actor.features.jobs.specs.front_ends import FrontEnd
 from mesos_actor.features.jobs.specs.fields import nearest
 from mesos_actor.protocol.errors import InvalidInput
 
@@ -60,7 +60,7 @@ class ContainerOptions(TypedDict, total=False):
 class TaskOptions(TypedDict, total=False):
     """The keys of a `[[task]]`, with the values of a job file: `mem="4GiB"`, `time_limit="2h"`.
 
-    docs/reference/job-files.md describes each key, and docs/reference/entrances.md says which a class refuses.
+    docs/reference/job-files.md describes each key, and docs/reference/front-ends.md says which a class refuses.
     """
 
     cpus: float | str
@@ -231,13 +231,13 @@ RENAMED = {
 
 
 def check_options(
-    entrance: Entrance, options: Mapping[str, object], *, is_of_task: bool = False, others: Sequence[str] = ()
+    front_end: FrontEnd, options: Mapping[str, object], *, is_of_task: bool = False, others: Sequence[str] = ()
 ) -> None:
     """Raise InvalidInput for an option that is unknown, renamed or refused, or for a job's option if `is_of_task`.
     `others` are the caller's own parameters, which the user may have meant."""
-    entrance.check_keys(key for key, value in options.items() if value is not None)
+    front_end.check_keys(key for key, value in options.items() if value is not None)
     if isinstance(container := options.get("container"), Mapping):
-        entrance.check_keys(f"container.{key}" for key in container)
+        front_end.check_keys(f"container.{key}" for key in container)
 
     for key, value in options.items():
         if key in RENAMED:

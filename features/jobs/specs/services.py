@@ -9,7 +9,7 @@ from typing import Any, ClassVar, Literal
 import msgspec
 
 from mesos_actor.features.jobs.specs.conversion import convert
-from mesos_actor.features.jobs.specs.entrances import SERVICE
+from mesos_actor.features.jobs.specs.front_ends import SERVICE
 from mesos_actor.features.jobs.specs.fields import (
     MAX_COPIES,
     Duration,

@@ -91,7 +91,7 @@ class SaslServer(HttpServer):
 
     def identify(self, exchange: Exchange) -> Principal:
         if exchange.path.startswith(PREFIX):
-            exchange.stranger_body_bytes = MAX_MESSAGE_BYTES
+            exchange.unauthenticated_body_bytes = MAX_MESSAGE_BYTES
         return super().identify(exchange)
 
     def closed(self, connection: HttpConnection) -> None:

@@ -11,7 +11,7 @@ from mesos_actor.features.pmi.coordinator import Abort, Coordinator, Exited, Mes
 from mesos_actor.features.pmi.shell.link import Link
 from mesos_actor.features.pmi.world import World
 
-MAX_STRANGERS = 64
+MAX_UNAUTHENTICATED = 64
 """Connections in their handshake, beside one for each node. A further one displaces the oldest."""
 
 
@@ -31,7 +31,7 @@ class Hub:
         self._coordinator = Coordinator(world)
         self._listener: asyncio.Server | None = None
         self._absent = set(range(len(world.hosts)))
-        self._strangers: list[Link] = []
+        self._unauthenticated: list[Link] = []
         self._links: dict[int, Link] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -81,9 +81,9 @@ class Hub:
             self._end_ranks(node, status=0)
 
     async def _admit(self, link: Link) -> int | None:
-        limit = len(self._world.hosts) + MAX_STRANGERS
-        self._strangers.append(link)
-        for displaced in self._strangers[:-limit]:
+        limit = len(self._world.hosts) + MAX_UNAUTHENTICATED
+        self._unauthenticated.append(link)
+        for displaced in self._unauthenticated[:-limit]:
             displaced.writer.close()
 
         try:
@@ -91,7 +91,7 @@ class Hub:
         except OSError:
             return None
         finally:
-            self._strangers.remove(link)
+            self._unauthenticated.remove(link)
 
     def _mark_present(self, node: int) -> None:
         self._absent.remove(node)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from mesos_actor.features.pmi import pmi1
 from mesos_actor.features.pmi.coordinator import Abort, Exited, Fence, Finalized, Initialized, Message
 from mesos_actor.features.pmi.shell import libpmix
-from mesos_actor.features.pmi.shell.hub import MAX_STRANGERS, Hub, open_listener
+from mesos_actor.features.pmi.shell.hub import MAX_UNAUTHENTICATED, Hub, open_listener
 from mesos_actor.features.pmi.shell.link import HANDSHAKE_S, Link
 from mesos_actor.features.pmi.world import World
 
@@ -59,7 +59,7 @@ class NodeServer:
         self._space = pmi1.KeyValueSpace(world)
         self._in_barrier: list[asyncio.StreamWriter] = []
         self._pmix: libpmix.PmixServer | None = None
-        self._pmix_handshakes = asyncio.Semaphore(world.rank_counts[node] + MAX_STRANGERS)
+        self._pmix_handshakes = asyncio.Semaphore(world.rank_counts[node] + MAX_UNAUTHENTICATED)
 
     def run(self, pmi1_sockets: Mapping[int, socket.socket], pmix_listener: socket.socket, exits: int) -> None:
         """Serve until the pipe `exits` is closed. Each of its lines has a rank and its status."""

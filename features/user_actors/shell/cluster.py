@@ -24,7 +24,7 @@ from mesos_actor.features.calls.shell.modules import OwnModules
 from mesos_actor.features.calls.shell.output import ActorOutput
 from mesos_actor.features.job_client.shell.programs import ProgramJob
 from mesos_actor.features.jobs.shell.watchdog import Watchdog
-from mesos_actor.features.jobs.specs.entrances import ACTORS
+from mesos_actor.features.jobs.specs.front_ends import ACTORS
 from mesos_actor.features.jobs.specs.jobs import TaskSpec
 from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed
 from mesos_actor.features.user_actors.api import Actor, Answer, Handler, Ref, checked_name

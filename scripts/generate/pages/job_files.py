@@ -14,7 +14,7 @@ import msgspec
 
 from mesos_actor.features.jobs.specs.conversion import noun, table_in
 from mesos_actor.features.jobs.specs.cron import MAX_HISTORY, OVERLAP_POLICIES, CronTiming
-from mesos_actor.features.jobs.specs.entrances import CRON
+from mesos_actor.features.jobs.specs.front_ends import CRON
 from mesos_actor.features.jobs.specs.fields import MAX_COPIES, MAX_INSTANCES
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.scale import ScaleTable
@@ -364,7 +364,7 @@ def page() -> str:
     lines += ["### update", "", *_keys(UpdateSpec), "### volume", "", *_keys(VolumeTable)]
     lines += [
         *job("Cron jobs", CronTiming, "A cron job runs a batch on a schedule: `mesos-actor apply FILE`."),
-        "A cron job has these keys, and [those of a batch](#batches) with [exceptions](entrances.md#for-a-cron-job).",
+        "A cron job has these keys, and [those of a batch](#batches) with [exceptions](front-ends.md#for-a-cron-job).",
         "",
         *_keys(CronTiming, BatchSpec),
     ]

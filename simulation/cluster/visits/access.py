@@ -31,30 +31,30 @@ from mesos_actor.protocol.ownership import INVITED_PRINCIPAL
 from mesos_actor.simulation.cluster import workload
 from mesos_actor.simulation.cluster.visits.terminal import GaveUp, Terminal, expect, is_done
 
-STRANGER = "stranger"
+OTHER_USER = "stranger"
 """A user with a valid key, who owns no job and is in no team."""
 INVITATION_MS = 600_000
 KEY_CHARS = 40
 
 
 async def enter_task(owner: Terminal, job_id: FrameworkId, step: workload.EnterTask) -> None:
-    """Open a session in a running task, which echoes its input. A stranger must get neither a session nor output."""
+    """Open a session in a running task, which echoes its input. Another user must get neither a session nor output."""
     tasks = await owner.query("tasks", {"framework_id": job_id, "state": "RUNNING"})
     if not tasks or not tasks[0].get("agent_address"):
         return
     agent: Address = tasks[0]["agent_address"]
     container_id: ContainerId = tasks[0]["container_id"]
 
-    stranger = Terminal(owner.sim, STRANGER)
-    answer = await stranger.ask(_opening(stranger, step, stranger.new_id(), container_id), agent)
-    expect(not isinstance(answer, ExecResult), f"a stranger's {step.how} in {tasks[0]['task_id']} was not refused")
+    other_user = Terminal(owner.sim, OTHER_USER)
+    answer = await other_user.ask(_opening(other_user, step, other_user.new_id(), container_id), agent)
+    expect(not isinstance(answer, ExecResult), f"another user's {step.how} in {tasks[0]['task_id']} was not refused")
 
     session = owner.new_id()
     await _use_session(owner, _opening(owner, step, session, container_id), agent)
     if step.how != "attach":
         await _use_session(owner, WriteExec(owner.new_id(), session, 0, session.encode()), agent)
-        answer = await stranger.ask(ReadExec(stranger.new_id(), session, 0), agent)
-        expect(not isinstance(answer, ExecResult), f"a stranger has read from the session {session}")
+        answer = await other_user.ask(ReadExec(other_user.new_id(), session, 0), agent)
+        expect(not isinstance(answer, ExecResult), f"another user has read from the session {session}")
         echo = await _use_session(owner, ReadExec(owner.new_id(), session, 0), agent)
         expect(echo.data == session.encode() or echo.wait_status is not None, f"{session} has echoed {echo.data!r}")
     if step.hangs_up:

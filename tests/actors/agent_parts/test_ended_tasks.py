@@ -14,7 +14,7 @@ from mesos_actor.protocol.messages.values import TaskReport
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 
-LONG = "x" * workload.PORTION_BYTES
+LONG = "x" * workload.CHUNK_BYTES
 
 
 def ended(number: int, text: str = "") -> TaskReport:
@@ -73,9 +73,9 @@ def test_ended_tasks_are_reported_in_pages_of_bounded_size(large: TaskReport) ->
 
     sizes, told, before = list[int](), list[TaskReport](), 0
     while not sizes or before:
-        portion, before = tasks.before(before)
-        sizes.append(len(portion))
-        told += portion
+        chunk, before = tasks.before(before)
+        sizes.append(len(chunk))
+        told += chunk
 
     assert sizes == [1, 100, 100, 50]
     assert told == list(reversed(tasks))

@@ -1,4 +1,4 @@
-"""Portions of answers, and who waits for the registry."""
+"""Chunks of answers, and who waits for the registry."""
 
 from __future__ import annotations
 

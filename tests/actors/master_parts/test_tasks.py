@@ -875,7 +875,7 @@ def test_implicit_reconciliation_tells_the_last_state_told() -> None:
     assert ask(world, framework) == [("t", "RUNNING")]
 
 
-def test_implicit_reconciliation_comes_in_portions() -> None:
+def test_implicit_reconciliation_comes_in_chunks() -> None:
     world = World()
     world.agent(resources=Resources.parse("cpus:4000"))
     framework = world.framework()

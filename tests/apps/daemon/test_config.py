@@ -650,7 +650,7 @@ def test_another_system_is_told_what_works_there(monkeypatch: pytest.MonkeyPatch
         ("off", "3.9.10", "4.25.8", []),
     ],
 )
-def test_libraries_that_are_too_old_for_strangers_are_named(
+def test_libraries_that_are_too_old_for_unauthenticated_clients_are_named(
     monkeypatch: pytest.MonkeyPatch, http: str, aiohttp: str, protobuf: str, named: list[str]
 ) -> None:
     monkeypatch.setattr("importlib.metadata.version", {"aiohttp": aiohttp, "protobuf": protobuf}.get)

@@ -81,7 +81,7 @@ def test_files_name_other_jobs_by_their_numbers(cluster: Cluster) -> None:
     assert ends == ["1 finished", "2 cancelled", "3 cancelled"]
 
 
-def test_an_instance_is_never_taken_for_that_of_a_namesake(cluster: Cluster) -> None:
+def test_an_instance_is_never_taken_for_that_of_a_job_with_the_same_name(cluster: Cluster) -> None:
     words = ("submit", "--name", "sweep", *SMALL, "--instances", "2")
     assert cluster.cli(*words, "--", "sleep", "600", env=invite(cluster, "bob")).out == "0\n"
     cluster.until_task("sweep.1", "RUNNING")

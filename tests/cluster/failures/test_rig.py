@@ -45,7 +45,7 @@ def test_each_fault_of_a_storm_once_breaks_no_promise(tmp_path: Path) -> None:
 
 
 @NEEDS_IMAGES
-def test_the_random_user_gets_the_right_results_at_each_entrance(tmp_path: Path) -> None:
+def test_the_random_user_gets_the_right_results_at_each_front_end(tmp_path: Path) -> None:
     if subprocess.run([*AS_NOBODY, "test", "-r", __file__], check=False).returncode:
         pytest.skip("not applicable: the user `nobody` may not read this checkout")
 

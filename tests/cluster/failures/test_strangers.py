@@ -211,7 +211,7 @@ def test_keys_open_to_others_are_refused(bare: Cluster, tmp_path: Path) -> None:
         assert len(ended.err.splitlines()) == 1, ended
 
 
-def test_silent_connections_of_strangers_take_nothing_from_others(bare: Cluster) -> None:
+def test_silent_connections_of_unauthenticated_clients_take_nothing_from_others(bare: Cluster) -> None:
     """Twice as many as the master has descriptors."""
     through = ("prlimit", "--nofile=100:400")
     options = ("--as", "master", "--port", "0", "--work-dir", str(bare.directory / "master"), "--initialize")

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.job_client.shell.admission import admit
-from mesos_actor.features.jobs.specs.entrances import CRON
+from mesos_actor.features.jobs.specs.front_ends import CRON
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput
 from tests.features.jobs.job_cluster import rows

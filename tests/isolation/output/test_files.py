@@ -189,7 +189,7 @@ def test_a_layout_that_is_nested_too_deeply_counts_as_damaged(stream: Stream) ->
 
 
 def test_a_layout_of_more_pieces_than_rotation_makes_opens_none_of_them(stream: Stream) -> None:
-    """The agent reads for whoever asks, on its own loop: a task must not make that dear."""
+    """The agent reads for whoever asks, on its own loop: a task must not make that expensive."""
     stream.write(100)
     (stream.path / "stdout.1").write_bytes(b"y")
     piece = [(stream.path / "stdout.1").stat().st_ino, 1]

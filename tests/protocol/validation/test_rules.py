@@ -262,7 +262,7 @@ def test_registration_rules(fields: dict[str, Any], text: str | None) -> None:
     assert text == (validation.registration_error(message) or validation.reports_error(message.tasks, {}))
 
 
-def test_tasks_of_two_portions_are_compared() -> None:
+def test_tasks_of_two_chunks_are_compared() -> None:
     known: dict[FrameworkId, set[TaskId]] = {}
 
     assert validation.reports_error((reported(),), known) is None

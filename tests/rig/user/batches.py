@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.cluster.separate_hosts import wait_until
-from tests.rig.user.entrances import Submission, in_python
+from tests.rig.user.front_ends import Submission, in_python
 from tests.rig.user.office import PATIENCE_S
 from tests.rig.user.plot import Plot
 from tests.rig.user.terminal import SUGGESTION, expect
@@ -109,7 +109,7 @@ class BatchPlot(Plot):
             self.trace(terminal.do("collect"), outcome.finished, may_have_others=True)
         elif story.has("early-wait"):
             terminal.do("collect", outcome.wait_status)
-            self.follow_suggestions(outcome.wait_status)  # before a mishap makes them out of date
+            self.follow_suggestions(outcome.wait_status)  # before a fault makes them out of date
         terminal.do("await_end $number")
         if story.has("later-job"):
             self._run_other_job("later-$name")
@@ -131,7 +131,7 @@ class BatchPlot(Plot):
                 pass
 
     def _do_all_run(self) -> bool:
-        """Whether the instances that a mishap has stopped are back."""
+        """Whether the instances that a fault has stopped are back."""
         tasks = self.terminal.read_json("tasks $number")
         running = [task for task in tasks if is_own_task(task) and task["state"] == "RUNNING"]
         return len(running) >= self._width

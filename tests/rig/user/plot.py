@@ -1,4 +1,4 @@
-"""What the plots of all entrances share: a folder with code, and a ledger that says what has really run."""
+"""What the plots of all front ends share: a folder with code, and a ledger that says what has really run."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import shlex
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.rig.user.entrances import Submission
+from tests.rig.user.front_ends import Submission
 from tests.rig.user.office import Office
 from tests.rig.user.stories import Story
 from tests.rig.user.terminal import Terminal, expect
@@ -28,7 +28,7 @@ class Run(NamedTuple):
 
 
 class Plot(abc.ABC):
-    """A story in three acts, between which mishaps occur. Each act raises Surprise at the first thing that is wrong."""
+    """A story in three acts, between which faults occur. Each act raises Surprise at the first thing that is wrong."""
 
     def __init__(self, story: Story, label: str, office: Office, output: Path) -> None:
         self.story = story

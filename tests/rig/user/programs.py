@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.cluster.separate_hosts import wait_until
-from tests.rig.user.entrances import Submission
+from tests.rig.user.front_ends import Submission
 from tests.rig.user.office import PATIENCE_S
 from tests.rig.user.plot import ERROR, Plot, Run
 from tests.rig.user.terminal import expect

@@ -11,8 +11,8 @@ from tests.rig.user.values import CONFLICTS, FACTORS, VALUES
 
 WAVE_SIZE = 10
 PLAIN = {factor: next(iter(values)) for factor, values in FACTORS.items()}
-ENTRANCES = [*FACTORS["entrance"], "submit", "submit", "apply", "python"]
-"""The entrances that take more values are drawn more often."""
+FRONT_ENDS = [*FACTORS["front_end"], "submit", "submit", "apply", "python"]
+"""The front ends that take more values are drawn more often."""
 
 Pair = frozenset[str]
 
@@ -52,7 +52,7 @@ class Story:
         return cls(choices)
 
     def __str__(self) -> str:
-        return ",".join(name for factor, name in self.choices.items() if name != PLAIN[factor] or factor == "entrance")
+        return ",".join(name for factor, name in self.choices.items() if name != PLAIN[factor] or factor == "front_end")
 
     def __getitem__(self, factor: str) -> str:
         return self.choices[factor]
@@ -77,12 +77,12 @@ def _draw_story(rng: random.Random, given: dict[str, str], covered: set[Pair]) -
 
 def draw_stories(seed: int, count: int) -> list[Story]:
     rng = random.Random(seed)
-    mishaps = list(FACTORS["mishap"])
-    entrances = rng.sample(ENTRANCES, len(ENTRANCES))
+    faults = list(FACTORS["fault"])
+    front_ends = rng.sample(FRONT_ENDS, len(FRONT_ENDS))
     covered: set[Pair] = set()
     stories = []
     for number in range(count):
-        given = {"mishap": mishaps[number // WAVE_SIZE % len(mishaps)], "entrance": entrances[number % len(entrances)]}
+        given = {"fault": faults[number // WAVE_SIZE % len(faults)], "front_end": front_ends[number % len(front_ends)]}
         story = _draw_story(rng, given, covered)
         covered |= list_pairs(story.choices.values())
         stories.append(story)

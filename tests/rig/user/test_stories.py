@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.rig.user.entrances import BASE
+from tests.rig.user.front_ends import BASE
 from tests.rig.user.stories import REASONS_AGAINST, Story, draw_stories, list_pairs
 from tests.rig.user.values import FACTORS, VALUES, WITHOUT_VALUE
 from tests.structure.named_commands import top_command

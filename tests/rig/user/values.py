@@ -31,8 +31,8 @@ _IMAGE_OPTIONS = "--image docker-archive:$KIT/image.tar --volume $LEDGER:$LEDGER
 _IMAGE = {"image": "docker-archive:$KIT/image.tar", "volumes": ["$LEDGER:$LEDGER"]}
 
 FACTORS: dict[str, dict[str, Value]] = {
-    "mishap": _acts("calm history-only drain agent-killed leader-killed host-removed leader-killed-later"),
-    "entrance": _acts("submit apply python run cron sbatch service calls actors"),
+    "fault": _acts("calm history-only drain agent-killed leader-killed host-removed leader-killed-later"),
+    "front_end": _acts("submit apply python run cron sbatch service calls actors"),
     "shape": {
         "three": Value("--instances 3", {"instances": 3}, sbatch="--array 0-2"),
         "one": Value(),

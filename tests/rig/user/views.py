@@ -8,7 +8,7 @@ from collections import Counter
 from typing import Any, NamedTuple
 
 from tests.cluster.separate_hosts import wait_until
-from tests.rig.user.entrances import in_python
+from tests.rig.user.front_ends import in_python
 from tests.rig.user.office import PATIENCE_S
 from tests.rig.user.plot import ERROR, Plot
 from tests.rig.user.terminal import expect

@@ -1,4 +1,4 @@
-"""Plays stories in waves. The stories of a wave run side by side on one cluster, and share a mishap."""
+"""Plays stories in waves. The stories of a wave run side by side on one cluster, and share a fault."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from mesos_actor.runtime.local_processes import QUICK
 from tests.rig.checks import Claim, check_cluster, claim_none
 from tests.rig.premises import Layout, Premises
 from tests.rig.user.batches import BatchPlot
-from tests.rig.user.mishaps import MISHAPS, REGISTRY_BYTES, Mishap
+from tests.rig.user.faults import FAULTS, REGISTRY_BYTES, Fault
 from tests.rig.user.office import Office
 from tests.rig.user.plot import Plot
 from tests.rig.user.programs import PythonPlot, ServicePlot
@@ -46,12 +46,12 @@ class Logs:
 
 
 def _split_into_waves(stories: Sequence[Story]) -> Iterator[list[Story]]:
-    for _, alike in itertools.groupby(stories, lambda story: story["mishap"]):
+    for _, alike in itertools.groupby(stories, lambda story: story["fault"]):
         while wave := list(itertools.islice(alike, WAVE_SIZE)):
             yield wave
 
 
-def _play_wave(premises: Premises, office: Office, plots: list[Plot], mishap: Mishap | None) -> list[Claim]:
+def _play_wave(premises: Premises, office: Office, plots: list[Plot], fault: Fault | None) -> list[Claim]:
     """Return a claim for each story that has failed."""
     failures: dict[Plot, Claim] = {}
 
@@ -66,10 +66,10 @@ def _play_wave(premises: Premises, office: Office, plots: list[Plot], mishap: Mi
 
     for act in ("prepare", "begin", "end", "review"):
         left = [plot for plot in plots if plot not in failures]
-        if mishap and mishap.before == act:
-            mishap.strike(premises, office)
+        if fault and fault.before == act:
+            fault.strike(premises, office)
             for plot in left:
-                plot.terminal.comment(mishap.text)
+                plot.terminal.comment(fault.text)
         for playing in [premises.threads.submit(play_act, plot, act) for plot in left]:
             playing.result()
     return list(failures.values())
@@ -84,13 +84,13 @@ def play_stories(premises: Premises, stories: Sequence[Story], output: Path) -> 
     passed = 0
 
     for wave in _split_into_waves(stories):
-        premises.say(f"{len(wave)} stories: {wave[0]['mishap']}")
-        mishap = MISHAPS.get(wave[0]["mishap"])
-        plots = [PLOTS.get(story["entrance"], BatchPlot)(story, next(labels), office, output) for story in wave]
-        failures = _play_wave(premises, office, plots, mishap)
+        premises.say(f"{len(wave)} stories: {wave[0]['fault']}")
+        fault = FAULTS.get(wave[0]["fault"])
+        plots = [PLOTS.get(story["front_end"], BatchPlot)(story, next(labels), office, output) for story in wave]
+        failures = _play_wave(premises, office, plots, fault)
         passed += len(wave) - len(failures)
         yield from failures
-        alarms += logs.read_new("error") if mishap and mishap.may_warn else logs.read_new("warning", "error")
+        alarms += logs.read_new("error") if fault and fault.may_warn else logs.read_new("warning", "error")
 
     pairs = {pair for story in stories for pair in list_pairs(story.choices.values())}
     yield Claim(passed == len(stories), f"{passed} of {len(stories)} stories passed, with {len(pairs)} pairs of values")

@@ -124,7 +124,7 @@ def live_without_a_bug(day: Callable[[], None]) -> None:
         (bugs.an_ended_task_stays_on_disk, restart, "nothing-kept-is-forgotten"),
         (bugs.unstarted_tasks_are_launched_anew, restart, "no-task-run-twice"),
         (bugs.agents_that_speak_count_as_silent, work, "tables-agree"),
-        (bugs.only_the_first_portion_is_done, days.an_agent_with_several_tasks_is_lost, "tables-agree"),
+        (bugs.only_the_first_chunk_is_done, days.an_agent_with_several_tasks_is_lost, "tables-agree"),
         (bugs.old_leaders_are_obeyed, days.an_old_leader_speaks, "only-the-leader-is-obeyed"),
         (bugs.executors_are_left_running, days.executors_die, "nothing-outlives-its-container"),
         (bugs.tasks_of_a_dead_executor_go_on, days.executors_die, "nothing-outlives-its-container"),

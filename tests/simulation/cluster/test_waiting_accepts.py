@@ -35,7 +35,7 @@ def test_only_the_offer_timeout_ends_a_waiting_accept(
 ) -> None:
     """7 s exceed `offer_patience_ms`."""
     monkeypatch.setattr(launches, "TASKS_PER_TURN", 1)
-    monkeypatch.setattr(sessions, "PORTION_PAUSE_US", wait_s * 1_000_000)  # as behind many other portions
+    monkeypatch.setattr(sessions, "CHUNK_PAUSE_US", wait_s * 1_000_000)  # as behind many other chunks
     sim = among_teams(1, offer_timeout_ms=timeout_s * 1_000)
     mine = sim.add_framework(Prompt, principal="ann")
     sim.until(lambda: mine.framework.has_launched)

@@ -19,7 +19,7 @@ from tests.simulation.planted.bugs import OF_CHECKPOINTS, OF_EXECUTORS, OF_STORE
 from tests.simulation.planted.interface_runs import FURTHER_SEEDS, WITNESSES, Witness, broken_invariant
 from tests.simulation.planted.loaded import plant_in_this_process
 
-MISFITS = (NameError, AttributeError, TypeError)
+STALE_BUG_ERRORS = (NameError, AttributeError, TypeError)
 """A bug whose text no longer fits the code around it raises one of these, which is not the harm that it stands for."""
 
 
@@ -50,7 +50,7 @@ def harm_in(scene: Callable[[], SimCluster]) -> str:
     except UnfitJob:
         raise
     except AssertionError as error:
-        if isinstance(error.__cause__, MISFITS):
+        if isinstance(error.__cause__, STALE_BUG_ERRORS):
             raise
         return repr(error)
     return ""

@@ -222,13 +222,13 @@ class PreemptionSearch:
         return PreemptionPlan(job, Cause.GUARANTEE if guaranteed else Cause.PRIORITY, hosts, broken_minimums=broken)
 
     def _costs_of(self, hosts: list[HostPlan]) -> dict[QueueEntry, Cost]:
-        """The cost of each job's dearest victim."""
+        """The cost of each job's most expensive victim."""
         costs = self._state.facts.victim_costs(self._snapshot.now_us, is_elastic=False)
-        dearest: dict[QueueEntry, Cost] = {}
+        highest_costs: dict[QueueEntry, Cost] = {}
         for victim in (victim for host in hosts for victim in host.victims):
-            dearest[victim.job] = max(costs.of(victim), dearest.get(victim.job, Cost.BATCH))
+            highest_costs[victim.job] = max(costs.of(victim), highest_costs.get(victim.job, Cost.BATCH))
             costs.mark(victim, is_taken=True)
-        return dearest
+        return highest_costs
 
     def _has_victims_on_claimed_hosts(self, job: QueueEntry, needs: list[Need], max_cost: Cost) -> bool:
         """Whether a task may get room at this cost once the preemptions under way are over. A host has one claim."""

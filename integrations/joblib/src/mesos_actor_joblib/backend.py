@@ -10,7 +10,7 @@ from joblib import Parallel, ParallelBackendBase
 from joblib.parallel import AutoBatchingMixin, FallbackToBackend, SequentialBackend
 
 from mesos_actor import ClusterExecutor, InvalidInput
-from mesos_actor.features.jobs.specs.entrances import CALLS
+from mesos_actor.features.jobs.specs.front_ends import CALLS
 from mesos_actor.features.jobs.specs.options import check_options
 from mesos_actor.protocol.resources.text import milli_of
 from mesos_actor_joblib.batches import Batch

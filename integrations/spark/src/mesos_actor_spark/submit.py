@@ -17,7 +17,7 @@ from typing import Any
 
 from mesos_actor import InvalidInput, MesosActorError, Unavailable
 from mesos_actor.features.commands.adapters import adapter_options
-from mesos_actor.features.jobs.specs.entrances import BATCH, SERVICE
+from mesos_actor.features.jobs.specs.front_ends import BATCH, SERVICE
 from mesos_actor.features.jobs.specs.options import JOB_KEYS, with_options
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.ids import plain_name

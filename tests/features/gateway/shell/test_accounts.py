@@ -1,4 +1,4 @@
-"""Limits on what strangers and principals can make the HTTP server hold."""
+"""Limits on what unauthenticated clients and principals can make the HTTP server hold."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ async def first_closed(inputs: Sequence[bytes], revoked: str) -> set[int]:
         pytest.param([BOB, ALICE, ALICE, ALICE], "", 3, id="a principal's surplus connection"),
         pytest.param([BOB, *EXECUTORS], "", 3, id="the surplus connection of all executors"),
         pytest.param([BOB, UPLOAD[:9_000], UPLOAD[:6_000]], "", 1, id="the largest buffer"),
-        pytest.param([BOB, STRANGER * 10], "", 1, id="a stranger's pipeline"),
+        pytest.param([BOB, STRANGER * 10], "", 1, id="an unauthenticated client's pipeline"),
         pytest.param([BOB, TRAILER], "", 1, id="an endless trailer"),
         pytest.param([BOB, ALICE], "alice", 1, id="a revoked secret"),
     ],
@@ -55,14 +55,14 @@ async def first_closed(inputs: Sequence[bytes], revoked: str) -> set[int]:
 def test_only_the_offending_connection_is_closed(
     monkeypatch: pytest.MonkeyPatch, inputs: list[bytes], revoked: str, closed: int
 ) -> None:
-    for name, value in (("MAX_STRANGERS", 2), ("MAX_CONNECTIONS", 2), ("MAX_BUFFERED_BYTES", 5_000)):
+    for name, value in (("MAX_UNAUTHENTICATED", 2), ("MAX_CONNECTIONS", 2), ("MAX_BUFFERED_BYTES", 5_000)):
         monkeypatch.setattr(accounts, name, value)
     monkeypatch.setattr(http_server, "REVIEW_S", 0.01)
 
     assert asyncio.run(first_closed(inputs, revoked)) == {closed}
 
 
-def test_a_strangers_body_is_discarded() -> None:
+def test_an_unauthenticated_clients_body_is_discarded() -> None:
     (request,), _ = talk(UPLOAD, outlet=outlet_of(set()))
 
     assert isinstance(request, HttpRequest)

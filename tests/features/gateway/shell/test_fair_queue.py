@@ -38,7 +38,7 @@ async def served(*batches: str) -> str:
     [
         pytest.param(["aaaabbc"], "abcabaa", id="round-robin"),
         pytest.param(["AAA"], "AAA", id="no pause alone"),
-        pytest.param([" ", "AA "], " A A", id="no pause for strangers"),
+        pytest.param([" ", "AA "], " A A", id="no pause for unauthenticated clients"),
         pytest.param(["AAb", "b"], "Abb", id="a pause for a waiting principal"),
         pytest.param(["b", "AA", "b", "b"], "bAbb", id="a pause for a principal between two calls"),
     ],

@@ -34,8 +34,8 @@ def test_a_local_client_is_known_by_its_user_and_another_by_its_address() -> Non
         assert origin_of(remote) == "c0000201"
 
 
-def test_a_flood_of_strangers_displaces_only_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(accounts, "MAX_STRANGERS", 3)
+def test_a_flood_of_unauthenticated_clients_displaces_only_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(accounts, "MAX_UNAUTHENTICATED", 3)
     table, connections = accounts.Accounts(Mock()), [Mock(origin=origin) for origin in (1, 2, 2, 2, 2)]
     for one in connections:
         table.assign(one, Principal(""))

@@ -20,7 +20,7 @@ HEAD = b"POST / HTTP/1.1\r\nHost: \r\nTransfer-Encoding: chunked\r\nConnection: 
 BODY = b"\r\n" + b"1\r\nx\r\n" * CHUNKS + b"0\r\n\r\n"
 
 
-def test_a_request_overtakes_the_tiny_chunks_of_strangers_and_none_is_lost() -> None:
+def test_a_request_overtakes_the_tiny_chunks_of_unauthenticated_clients_and_none_is_lost() -> None:
     outlet = outlet_of({"alice"}, FairQueue())
 
     async def main() -> None:
@@ -45,7 +45,7 @@ def test_a_request_overtakes_the_tiny_chunks_of_strangers_and_none_is_lost() -> 
 
 
 @pytest.mark.parametrize(("user", "is_sliced"), [("alice", False), ("", True)])
-def test_only_the_input_of_strangers_is_sliced(monkeypatch: pytest.MonkeyPatch, user: str, is_sliced: bool) -> None:
+def test_only_the_input_of_unauthenticated_clients_is_sliced(monkeypatch: pytest.MonkeyPatch, user: str, is_sliced: bool) -> None:
     sizes: list[int] = []
     parse = HttpConnection.parse
 

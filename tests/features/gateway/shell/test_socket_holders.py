@@ -24,7 +24,7 @@ from mesos_actor.protocol.messages.values import ExecutorInfo
 from tests.cluster.real_cluster import LIMIT_S
 
 
-def test_one_search_tells_executors_from_each_other_and_from_strangers() -> None:
+def test_one_search_tells_executors_from_each_other_and_from_unauthenticated_clients() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server, contextlib.ExitStack() as stack:
         clients = [stack.enter_context(socket.create_connection(server.getsockname())) for _ in range(3)]
         connections = [(client.getsockname(), server.getsockname()) for client in clients]

@@ -36,7 +36,7 @@ def array(seconds: float, instances: int, **more: Any) -> dict[str, Any]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("keys", [{}, {"placement": "spread"}])
-def test_long_tasks_start_in_portions_and_fill_the_cluster_at_once(sim: SimCluster, keys: dict[str, Any]) -> None:
+def test_long_tasks_start_in_chunks_and_fill_the_cluster_at_once(sim: SimCluster, keys: dict[str, Any]) -> None:
     offers: list[Any] = []
     sim.world.listen(Offers, lambda _host, message: offers.append(message))
     job = sim.leader.cluster.frameworks[submit(sim, "batch", array(100, SLOTS, **keys))]

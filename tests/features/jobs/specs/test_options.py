@@ -1,4 +1,4 @@
-"""Python's options are the keys of a job file, and each key has a row in the table of the entrances."""
+"""Python's options are the keys of a job file, and each key has a row in the table of the front ends."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from types import MappingProxyType
 import pytest
 
 from mesos_actor import ContainerOptions, InvalidInput, TaskOptions
-from mesos_actor.features.jobs.specs import entrances
+from mesos_actor.features.jobs.specs import front_ends
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.options import JOB_KEYS, as_parsed, with_options
 from mesos_actor.features.jobs.specs.sections import ContainerTable
-from tests.cluster.entrances.table import SCENES
+from tests.cluster.front_ends.table import SCENES
 
 NO_OPTIONS = {"name", "task", "command", "shell", "files", "item_files", "output_marker"}
 """Every scene has a name and a program, and users do not write the last three."""
@@ -32,8 +32,8 @@ def test_each_key_has_a_row() -> None:
 
 
 @pytest.mark.parametrize("name", ["BATCH", "RUN", "CRON", "SERVICE", "COMMANDS", "CALLS", "ACTORS"])
-def test_each_key_is_refused_by_an_entrance_or_in_a_scene_that_it_plays(name: str) -> None:
-    refused = set(" ".join(getattr(entrances, name).refusals).split())
+def test_each_key_is_refused_by_a_front_end_or_in_a_scene_that_it_plays(name: str) -> None:
+    refused = set(" ".join(getattr(front_ends, name).refusals).split())
     played = {row.key for scene in SCENES.values() if scene.rows[0].key not in refused for row in scene.rows}
 
     assert refused | played == ALL_KEYS

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from mesos_actor.features.pmi.coordinator import Abort, Fence, Initialized
-from mesos_actor.features.pmi.shell.hub import MAX_STRANGERS, Hub, open_listener
+from mesos_actor.features.pmi.shell.hub import MAX_UNAUTHENTICATED, Hub, open_listener
 from mesos_actor.features.pmi.shell.link import CHALLENGE_BYTES, Link
 from mesos_actor.features.pmi.world import World
 
@@ -41,14 +41,14 @@ async def open_bench() -> AsyncIterator[Bench]:
         yield bench
 
 
-def test_strangers_neither_join_nor_keep_the_nodes_out() -> None:
+def test_unauthenticated_clients_neither_join_nor_keep_the_nodes_out() -> None:
     async def scenario() -> None:
         async with open_bench() as bench:
             with pytest.raises(ConnectionError):
                 await bench.join(0, "another key")
 
             oldest, _ = await bench.connect()
-            for _ in range(MAX_STRANGERS + 2):
+            for _ in range(MAX_UNAUTHENTICATED + 2):
                 await bench.connect()
             assert len(await oldest.read()) == CHALLENGE_BYTES
 

@@ -1,11 +1,11 @@
-"""What is worth more work than one turn has time for is done in portions, others' messages between, in order."""
+"""What is worth more work than one turn has time for is done in chunks, others' messages between, in order."""
 
 from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.master_parts import portions as master_portions
+from mesos_actor.actors.master_parts import chunks as master_chunks
 from mesos_actor.actors.master_parts import sessions as postponed
 from mesos_actor.actors.master_parts.launches import TASKS_PER_TURN
 from mesos_actor.actors.master_parts.offers import DECLINES_PER_TURN
@@ -59,7 +59,7 @@ def launched(world: World) -> list[int]:
     return [len(message.tasks) for message in world.take(AGENT, RunTasks)]
 
 
-def test_many_tasks_are_launched_in_portions_and_answered_once() -> None:
+def test_many_tasks_are_launched_in_chunks_and_answered_once() -> None:
     world, _, accept = holding()
 
     one_turn(world, accept)
@@ -71,7 +71,7 @@ def test_many_tasks_are_launched_in_portions_and_answered_once() -> None:
     assert not world.master.led.sessions.postponed
 
 
-def test_the_answer_counts_the_tasks_of_all_portions() -> None:
+def test_the_answer_counts_the_tasks_of_all_chunks() -> None:
     world, _, accept = holding(cpus=0.4)
 
     world.deliver(F, accept)
@@ -120,7 +120,7 @@ def test_nothing_goes_on_for_a_framework_that_went_away() -> None:
     assert not world.master.led.sessions.postponed
 
 
-def test_an_accept_without_an_offer_is_answered_in_portions_too() -> None:
+def test_an_accept_without_an_offer_is_answered_in_chunks_too() -> None:
     world, framework, accept = holding()
     void = Accept(framework, (accept.offer_ids[0], accept.offer_ids[0]), accept.operations)
 
@@ -159,7 +159,7 @@ def test_long_accepts_that_are_under_way_have_a_limit_on_memory(monkeypatch: pyt
     assert refused.about == "Accept"
 
 
-def test_many_offers_are_declined_in_portions() -> None:
+def test_many_offers_are_declined_in_chunks() -> None:
     world = World()
     for number in range(3):
         world.agent(f"a{number}")
@@ -186,12 +186,12 @@ def test_a_short_accept_is_done_at_once(tasks: tuple[Task, ...]) -> None:
 
 # -- agents and frameworks with very many tasks
 
-PORTION, KNOWN = 10, 25
+CHUNK, KNOWN = 10, 25
 
 
 @pytest.fixture
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(master_portions, "TASKS_PER_PORTION", PORTION)
+    monkeypatch.setattr(master_chunks, "TASKS_PER_CHUNK", CHUNK)
 
 
 def returning(world: World, agent_id: AgentId, framework: FrameworkId, count: int = KNOWN) -> RegisterAgent:
@@ -228,7 +228,7 @@ def test_an_agent_with_many_tasks_is_taken_in_between_other_messages() -> None:
     assert [(m.attempt, m.missing_tasks) for m in world.take(AGENT, Registered)] == [(7, ())]
     assert len(world.master.cluster.frameworks[framework].tasks) == KNOWN
     assert str(world.master.cluster.in_use(world.master.cluster.agents[agent_id])) == "cpus:0.025"
-    assert not world.master.led.portions._under_way
+    assert not world.master.led.chunks._under_way
 
 
 @pytest.mark.usefixtures("small")
@@ -251,7 +251,7 @@ def test_an_agent_that_is_lost_while_it_is_taken_in_begins_anew() -> None:
 
 
 @pytest.mark.usefixtures("small")
-def test_a_wrong_task_in_a_later_portion_keeps_the_agent_out() -> None:
+def test_a_wrong_task_in_a_later_chunk_keeps_the_agent_out() -> None:
     world = World()
     agent_id, framework = world.agent("a"), world.framework()
     world.lose_link("tcp://a:1")
@@ -264,7 +264,7 @@ def test_a_wrong_task_in_a_later_portion_keeps_the_agent_out() -> None:
 
 
 @pytest.mark.usefixtures("small")
-def test_what_a_returning_agent_does_not_name_is_found_in_portions() -> None:
+def test_what_a_returning_agent_does_not_name_is_found_in_chunks() -> None:
     world, framework, agent_id = serving()
     world.deliver(AGENT, returning(world, agent_id, framework, count=1))
     world.advance(100)
@@ -278,7 +278,7 @@ def test_a_framework_with_many_tasks_is_removed_between_other_messages() -> None
     world, framework, agent_id = serving()
 
     one_turn(world, Teardown(framework, OperationId("o")))
-    assert len(world.master.cluster.frameworks[framework].tasks) == KNOWN - PORTION
+    assert len(world.master.cluster.frameworks[framework].tasks) == KNOWN - CHUNK
     world.deliver(F, Subscribe(FrameworkInfo("f"), framework))
     assert world.one(F, Refused).reason == "removed"
     assert len(world.take(AGENT, ShutdownFramework)) == 1
@@ -299,7 +299,7 @@ def test_an_agent_with_many_tasks_is_lost_between_other_messages() -> None:
     assert world.take(AGENT, Registered) == [], "it is judged anew when it is known to be lost"
     world.advance(100)
 
-    assert first == PORTION
+    assert first == CHUNK
     assert first + len(world.take(F, Update)) == KNOWN
     assert world.one("peer:cli/client", OperationResult).ok
     assert world.one(AGENT, ShutdownAgent).end_tasks

@@ -1,7 +1,7 @@
 """The ways in which work enters the cluster, and how they differ.
 
-Every entrance takes every key of a batch and of its task, except those that are listed here with a reason.
-docs/reference/entrances.md is generated from this file.
+Every front end takes every key of a batch and of its task, except those that are listed here with a reason.
+docs/reference/front-ends.md is generated from this file.
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ from typing import Literal, NamedTuple
 from mesos_actor.protocol.errors import InvalidInput
 
 
-class Entrance(NamedTuple):
+class FrontEnd(NamedTuple):
     """One way in."""
 
     name: str
     refusals: Mapping[str, str]
-    """Keys, separated by spaces -> why the entrance cannot take them, and what to do instead."""
+    """Keys, separated by spaces -> why the front end cannot take them, and what to do instead."""
     defaults: Literal["stored", "checked", "unasked"]
     """What the admission does about the cluster's default memory and time limits. `stored`: writes them into the job.
     `checked`: only refuses a limit above the maximum, because the work outlives hosts and limits, and each task gets
     the defaults of its own day. `unasked`: nothing, because none apply, or the caller must not wait for a master."""
 
     def check_keys(self, keys: Iterable[str], where: str = "") -> None:
-        """Raise InvalidInput for the first key that this entrance does not take. `where` precedes the key."""
+        """Raise InvalidInput for the first key that this front end does not take. `where` precedes the key."""
         given = set(keys)
         for refused, reason in self.refusals.items():
             for key in filter(given.__contains__, refused.split()):
@@ -52,9 +52,9 @@ _WORKERS = _ATTENDED | {
     "placement max_agent_losses": "workers are placed and replaced by rules of their own; see constraints",
 }
 
-BATCH = Entrance("a batch", {}, "stored")
-RUN = Entrance("run", _ATTENDED, "stored")
-CRON = Entrance(
+BATCH = FrontEnd("a batch", {}, "stored")
+RUN = FrontEnd("run", _ATTENDED, "stored")
+CRON = FrontEnd(
     "a cron job",
     {
         "after hold start_at": "the schedule says when a run starts; to pause it, use: mesos-actor cron suspend",
@@ -63,7 +63,7 @@ CRON = Entrance(
     },
     "checked",
 )
-SERVICE = Entrance(
+SERVICE = FrontEnd(
     "a service",
     {
         "time_limit idle_limit warn_before warn_signal retries requeues": (
@@ -77,7 +77,7 @@ SERVICE = Entrance(
     },
     "unasked",
 )
-COMMANDS = Entrance(
+COMMANDS = FrontEnd(
     "Commands",
     _ATTENDED
     | {
@@ -88,8 +88,8 @@ COMMANDS = Entrance(
     },
     "unasked",
 )
-CALLS = Entrance("ClusterExecutor", _WORKERS, "checked")
-ACTORS = Entrance(
+CALLS = FrontEnd("ClusterExecutor", _WORKERS, "checked")
+ACTORS = FrontEnd(
     "actors",
     _WORKERS
     | {

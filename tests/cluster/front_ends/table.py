@@ -2,7 +2,7 @@
 
 Rows that do not disturb each other share a scene, which is one job. Most effects are seen by the task or in the
 commands' output. An effect that needs cgroups, a bridge or minutes is followed as far as the agent's stored launch:
-from there on all entrances are one, and the tests of isolation take over.
+from there on all front ends are one, and the tests of isolation take over.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK
 from mesos_actor.features.jobs.summary import has_ended
-from tests.cluster.entrances.lab import Lab, Trial
+from tests.cluster.front_ends.lab import Lab, Trial
 from tests.cluster.real_cluster import until
 
 WAIT = "while :; do sleep 1 & wait $!; done"
@@ -33,7 +33,7 @@ class Row(NamedTuple):
 
 
 class Scene(NamedTuple):
-    """Its first row is its subject: an entrance that refuses that key does not play the scene."""
+    """Its first row is its subject: a front end that refuses that key does not play the scene."""
 
     rows: list[Row]
     line: str = WAIT

@@ -1,4 +1,4 @@
-"""Each key goes through each entrance of a member's cluster, and has its effect or is refused as the reference says."""
+"""Each key goes through each front end of a member's cluster, and has its effect or is refused as the reference says."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from mesos_actor import ClusterExecutor, InvalidInput
 from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK
 from mesos_actor.features.commands.instances import MAX_FOLLOWED
 from mesos_actor.features.job_client.shell.programs import ProgramJob
-from mesos_actor.features.jobs.specs.entrances import ACTORS
+from mesos_actor.features.jobs.specs.front_ends import ACTORS
 from mesos_actor.features.jobs.specs.options import RENAMED
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import read_process
 from mesos_actor.runtime.logs import MemoryLog
-from tests.cluster.entrances.lab import WAYS, Keys, Lab, Trial
-from tests.cluster.entrances.table import SCENES, WAIT, Row
+from tests.cluster.front_ends.lab import WAYS, Keys, Lab, Trial
+from tests.cluster.front_ends.table import SCENES, WAIT, Row
 from tests.cluster.members import can_have_members
 from tests.cluster.real_cluster import ROOT, Cluster, gate, until
 from tests.isolation.images.fake_registry import Registry
@@ -31,7 +31,7 @@ from tests.patience import PATIENCE_S
 from tests.residents import SERVED_ONLY
 
 ROWS = {row.key: row for scene in SCENES.values() for row in scene.rows}
-REFERENCE = (ROOT / "docs/reference/entrances.md").read_text()
+REFERENCE = (ROOT / "docs/reference/front-ends.md").read_text()
 OTHER_MEANING = {
     ("submit", "service"): "need a file",
     ("submit", "failover_timeout"): "need a file",
@@ -39,7 +39,7 @@ OTHER_MEANING = {
     ("service", "after"): "several services",
     ("actors", "failover_timeout"): "not detached",
 }
-"""Keys that an entrance neither takes as a batch does nor refuses -> the words with which the reference says so."""
+"""Keys that a front end neither takes as a batch does nor refuses -> the words with which the reference says so."""
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +49,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterato
     with (
         tempfile.TemporaryDirectory(dir="/var/lib") as shared,  # a member's task has its own /tmp
         contextlib.closing(Registry()) as registry,
-        contextlib.closing(Cluster(tmp_path_factory.mktemp("entrances") / "cluster", cluster_keys)) as cluster,
+        contextlib.closing(Cluster(tmp_path_factory.mktemp("front_ends") / "cluster", cluster_keys)) as cluster,
     ):
         yield Lab(cluster, registry, Path(shared))
 
@@ -82,15 +82,15 @@ def test_each_key_has_its_effect(lab: Lab, scene: str, way: str) -> None:
             await_effect(trial, row)
 
 
-@pytest.mark.parametrize("way", [name for name, way in WAYS.items() if way.entrance.refusals])
+@pytest.mark.parametrize("way", [name for name, way in WAYS.items() if way.front_end.refusals])
 def test_each_other_key_is_refused_for_the_reason_in_the_reference(lab: Lab, way: str) -> None:
-    section = REFERENCE.partition(f"### For {WAYS[way].entrance.name}\n")[2].partition("###")[0]
+    section = REFERENCE.partition(f"### For {WAYS[way].front_end.name}\n")[2].partition("###")[0]
     for key in filter(WAYS[way].refusal, ROWS):
         with pytest.raises(InvalidInput) as refused, lab.start(way, "true", keys_of(lab, [ROWS[key]])):
             pass
 
         (reason,) = re.findall(rf"^\|[^|]*`{key}`[^|]*\| (.*) \|$", section, re.MULTILINE)
-        assert f"{key}: not for {WAYS[way].entrance.name}: {reason}" in str(refused.value)
+        assert f"{key}: not for {WAYS[way].front_end.name}: {reason}" in str(refused.value)
 
 
 def test_the_reference_names_each_key_with_another_meaning() -> None:

@@ -1,6 +1,6 @@
-"""Splits work on many tasks into portions, one per turn, so that other messages are handled in between.
+"""Splits work on many tasks into chunks, one per turn, so that other messages are handled in between.
 
-An agent or a framework may have 100,000 tasks. While one is added or removed, each portion leaves the tables
+An agent or a framework may have 100,000 tasks. While one is added or removed, each chunk leaves the tables
 consistent. Code that could interfere with the remaining work checks `is_under_way`.
 """
 
@@ -16,30 +16,30 @@ from mesos_actor.protocol.ids import AgentId, FrameworkId, Node
 
 R = TypeVar("R")
 
-Portions = Generator[None, Context, R]
-"""A generator that ends each portion with `ctx = yield`, and so resumes with the context of the new turn."""
+Chunks = Generator[None, Context, R]
+"""A generator that ends each chunk with `ctx = yield`, and so resumes with the context of the new turn."""
 Subject = tuple[Literal["join", "lose", "remove"], AgentId | FrameworkId]
 """An agent that registers or that is lost; a framework that is removed."""
 
-TASKS_PER_PORTION = 2_000
+TASKS_PER_CHUNK = 2_000
 """Tasks handled in one turn; takes 10 to 20 ms."""
 PAUSE_US = 5_000
-"""Pause between two portions, in which other messages are handled."""
+"""Pause between two chunks, in which other messages are handled."""
 
 TIMED_OUT = "failover timeout"
 """The outcome of a framework that did not return in time."""
 
 
-class PortionedWork(TermPart):
+class ChunkedWork(TermPart):
     """The work in progress, by subject."""
 
     def __init__(self, tables: TermTables) -> None:
         super().__init__(tables)
         #: subject -> (node whose link the work depends on, remaining work)
-        self._under_way: dict[Subject, tuple[Node, Portions[Any]]] = {}
+        self._under_way: dict[Subject, tuple[Node, Chunks[Any]]] = {}
 
-    def do(self, ctx: Context, subject: Subject, work: Portions[Any], node: Node = Node("")) -> None:  # noqa: B008
-        """Run the first portion now and the others in later turns, replacing any work in progress for `subject`. The
+    def do(self, ctx: Context, subject: Subject, work: Chunks[Any], node: Node = Node("")) -> None:  # noqa: B008
+        """Run the first chunk now and the others in later turns, replacing any work in progress for `subject`. The
         remaining work is cancelled if the link to `node` is lost."""
         self.give_up(subject)
         try:
@@ -47,12 +47,12 @@ class PortionedWork(TermPart):
         except StopIteration:
             return
         self._under_way[subject] = node, work
-        self.timers.arm(ctx, "portions", PAUSE_US)
+        self.timers.arm(ctx, "chunks", PAUSE_US)
 
     @staticmethod
-    def portion_of(ctx: Context) -> int:
-        """The number of tasks per portion for work that starts now."""
-        return 1 if ctx.sometimes("tasks-one-a-portion") else TASKS_PER_PORTION
+    def chunk_of(ctx: Context) -> int:
+        """The number of tasks per chunk for work that starts now."""
+        return 1 if ctx.sometimes("tasks-one-a-portion") else TASKS_PER_CHUNK
 
     def is_under_way(self, subject: Subject) -> bool:
         """Whether work remains for `subject`."""
@@ -78,9 +78,9 @@ class PortionedWork(TermPart):
         for subject in [subject for subject, (where, _) in self._under_way.items() if where == node]:
             self.give_up(subject)
 
-    @timer("portions")
-    def next_portion(self, ctx: Context, _rest: str) -> None:
-        """Run the next portion of the work that has waited longest."""
+    @timer("chunks")
+    def next_chunk(self, ctx: Context, _rest: str) -> None:
+        """Run the next chunk of the work that has waited longest."""
         subject = next(iter(self._under_way), None)
         if subject is None:
             return
@@ -92,4 +92,4 @@ class PortionedWork(TermPart):
         else:
             self._under_way[subject] = node, work
         if self._under_way:
-            self.timers.arm(ctx, "portions", PAUSE_US)
+            self.timers.arm(ctx, "chunks", PAUSE_US)

@@ -1,4 +1,4 @@
-"""A member's cluster with a private registry, and one way to start a line of shell through each entrance."""
+"""A member's cluster with a private registry, and one way to start a line of shell through each front end."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 import mesos_actor
 from mesos_actor import InvalidInput
-from mesos_actor.features.jobs.specs import entrances
+from mesos_actor.features.jobs.specs import front_ends
 from mesos_actor.features.jobs.specs.options import JOB_KEYS
 from mesos_actor.features.jobs.summary import has_ended, kind_of
 from mesos_actor.protocol.messages.records import TaskRecord
@@ -170,7 +170,7 @@ class Trial:
                 self.cluster.cli("cancel", str(job["number"]))
 
 
-# -- the entrances --------------------------------------------------------------------------------------------------
+# -- the front ends --------------------------------------------------------------------------------------------------
 
 OPTIONS = {
     "constraints": "constraint",
@@ -319,24 +319,24 @@ def _actors(trial: Trial, line: Program, keys: Keys) -> None:
 
 
 class Way(NamedTuple):
-    """How a user reaches an entrance."""
+    """How a user reaches a front end."""
 
-    entrance: entrances.Entrance
+    front_end: front_ends.FrontEnd
     start: Callable[[Trial, Program, Keys], None]
 
     def refusal(self, key: str) -> str:
-        """Why the entrance refuses the key; empty if it takes the key."""
-        return next((reason for keys, reason in self.entrance.refusals.items() if key in keys.split()), "")
+        """Why the front end refuses the key; empty if it takes the key."""
+        return next((reason for keys, reason in self.front_end.refusals.items() if key in keys.split()), "")
 
 
 WAYS = {
-    "run": Way(entrances.RUN, _run),
-    "submit": Way(entrances.BATCH, _submit),
-    "batch": Way(entrances.BATCH, _batch),
-    "cron": Way(entrances.CRON, _cron),
-    "service": Way(entrances.SERVICE, _service),
-    "jobs": Way(entrances.BATCH, _jobs),
-    "commands": Way(entrances.COMMANDS, _commands),
-    "calls": Way(entrances.CALLS, _calls),
-    "actors": Way(entrances.ACTORS, _actors),
+    "run": Way(front_ends.RUN, _run),
+    "submit": Way(front_ends.BATCH, _submit),
+    "batch": Way(front_ends.BATCH, _batch),
+    "cron": Way(front_ends.CRON, _cron),
+    "service": Way(front_ends.SERVICE, _service),
+    "jobs": Way(front_ends.BATCH, _jobs),
+    "commands": Way(front_ends.COMMANDS, _commands),
+    "calls": Way(front_ends.CALLS, _calls),
+    "actors": Way(front_ends.ACTORS, _actors),
 }

@@ -1,17 +1,17 @@
-"""docs/reference/entrances.md: what the admission does, and the keys that each entrance refuses."""
+"""docs/reference/front-ends.md: what the admission does, and the keys that each front end refuses."""
 
 from __future__ import annotations
 
-from mesos_actor.features.jobs.specs import entrances
+from mesos_actor.features.jobs.specs import front_ends
 
 from .source import NOTE, table
 
 INTRODUCTION = """# Ways to start work
 
-You can start work from a job file, from the command line or from Python. Each of these **entrances** takes the
+You can start work from a job file, from the command line or from Python. Each of these **front ends** takes the
 [keys of a job file](job-files.md), with the same names and values. For example, all of these ask for 4 GiB of memory:
 
-| entrance | example |
+| front end | example |
 |---|---|
 | a batch, a cron job or a service, with `apply` | `mem = "4GiB"` |
 | `run` and `submit` | `--mem 4GiB` |
@@ -27,7 +27,7 @@ that your editor completes them.
 
 ## What happens before the start
 
-Every entrance takes the same steps, which together are called **admission**:
+Every front end takes the same steps, which together are called **admission**:
 
 1. The keys are checked, and small local files are read. A script with `#SBATCH` lines is refused, because only `sbatch`
    reads such lines. A cron job or a service with such a script gets a warning.
@@ -42,7 +42,7 @@ also a `workdir` and files above 256 KiB. Any other key of the constructor is a 
 A task's own key replaces that default, except that `env`, `secret_env`, `secrets` and `uris` are added together.
 So are the keys of `container`, unless the task names an image of its own.
 
-## Keys that an entrance refuses
+## Keys that a front end refuses
 
 A key either has its effect or is refused. A batch takes all keys of a batch and of a task, whether the batch comes from
 `apply`, `submit` or `Jobs`. Only [services](job-files.md#services) have keys such as `update` and `volume`, and only
@@ -55,8 +55,8 @@ In a file with several services, `[[service]]` lists the services, and `after` o
 
 def page() -> str:
     lines = [NOTE, INTRODUCTION]
-    for entrance in vars(entrances).values():
-        if isinstance(entrance, entrances.Entrance) and entrance.refusals:
-            rows = [("`" + "`, `".join(keys.split()) + "`", reason) for keys, reason in entrance.refusals.items()]
-            lines += [f"### For {entrance.name}", "", *table(("keys", "why, and what to do"), *rows)]
+    for front_end in vars(front_ends).values():
+        if isinstance(front_end, front_ends.FrontEnd) and front_end.refusals:
+            rows = [("`" + "`, `".join(keys.split()) + "`", reason) for keys, reason in front_end.refusals.items()]
+            lines += [f"### For {front_end.name}", "", *table(("keys", "why, and what to do"), *rows)]
     return "\n".join(lines)

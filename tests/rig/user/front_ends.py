@@ -1,4 +1,4 @@
-"""One description of a job, as a line for the shell at each entrance."""
+"""One description of a job, as a line for the shell at each front end."""
 
 from __future__ import annotations
 
@@ -52,11 +52,11 @@ class Submission:
     def format_line(self, *, is_rerun: bool = False) -> str:
         """Return the line that submits the job, or a rerun of $job. Unless it waits, the line prints the number."""
         again = ' --again "$job"' if is_rerun else ""
-        match entrance := self.story["entrance"]:
+        match front_end := self.story["front_end"]:
             case "submit" | "run":
                 options = " ".join(value.options for value in self.values if value.options)
                 items = [":::", *ITEMS] if self.story.has("each") else []
-                return f"mesos-actor {entrance}{again} {options} -- {shlex.join(self._command + items)}"
+                return f"mesos-actor {front_end}{again} {options} -- {shlex.join(self._command + items)}"
             case "sbatch":
                 options = " ".join(value.sbatch for value in self.values if value.sbatch)
                 if self.story.has("one"):
@@ -69,7 +69,7 @@ class Submission:
             case "calls" | "actors":
                 keys = self._keys
                 del keys["instances"]
-                return f"python remote.py {entrance} {_quote_json(keys)} {shlex.join(self._command)}"
+                return f"python remote.py {front_end} {_quote_json(keys)} {shlex.join(self._command)}"
             case _:
                 verb = f"submit{again}" if is_rerun else "apply"
                 return f"echo {_quote_json(self._make_file())} >job.json; mesos-actor {verb} job.json"

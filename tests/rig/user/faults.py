@@ -15,7 +15,7 @@ REGISTRY_BYTES = 1_200_000
 BALLAST_BYTES = 200_000
 
 
-class Mishap(NamedTuple):
+class Fault(NamedTuple):
     before: Literal["end", "review"]
     """The act."""
     strike: Callable[[Premises, Office], None]
@@ -82,11 +82,11 @@ def _crowd_out_ended_jobs(premises: Premises, office: Office) -> None:
     wait_until(add_ballast, "the registry drops the ended jobs", PATIENCE_S)
 
 
-MISHAPS = {
-    "history-only": Mishap("review", _crowd_out_ended_jobs, "weeks pass, and only the history has Alice's ended jobs"),
-    "drain": Mishap("end", _drain, "the busiest host is drained"),
-    "agent-killed": Mishap("end", _kill_agent, "the busiest agent is killed and restarted", may_warn=True),
-    "leader-killed": Mishap("end", _kill_leader, "the leader is killed and restarted", may_warn=True),
-    "host-removed": Mishap("review", _replace_host, "the busiest host is drained and removed", may_warn=True),
-    "leader-killed-later": Mishap("review", _kill_leader, "the leader is killed and restarted", may_warn=True),
+FAULTS = {
+    "history-only": Fault("review", _crowd_out_ended_jobs, "weeks pass, and only the history has Alice's ended jobs"),
+    "drain": Fault("end", _drain, "the busiest host is drained"),
+    "agent-killed": Fault("end", _kill_agent, "the busiest agent is killed and restarted", may_warn=True),
+    "leader-killed": Fault("end", _kill_leader, "the leader is killed and restarted", may_warn=True),
+    "host-removed": Fault("review", _replace_host, "the busiest host is drained and removed", may_warn=True),
+    "leader-killed-later": Fault("review", _kill_leader, "the leader is killed and restarted", may_warn=True),
 }

@@ -1,19 +1,31 @@
 """Prints the test files that are near the changed files, one a line, for `scripts/test --fast`.
 
 A test is near a module if it lies in the folder that mirrors the module's, or imports the module. The rules of
-tests/structure are near everything.
+tests/structure are near everything. With `--guards`, it prints instead the tests that guard the formats, if a format
+may have changed. `scripts/test --fast` runs even the slow ones among those.
 """
 
 from __future__ import annotations
 
 import re
 import subprocess
+import sys
 from collections.abc import Iterable
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 MAX_IMPORTERS = 20
 """A module that more test files import is tested only by its own folder, because the run would no longer be quick."""
+FORMAT_FOLDERS = ("protocol/", "features/jobs/specs/", "isolation/launcher/program.py")
+"""Where messages, stored records and the keys of job files are declared."""
+FORMAT_GUARDS = (
+    "tests/features/jobs/specs/test_options.py",
+    "tests/isolation/launcher/test_every_path.py",
+    "tests/release/test_compatibility.py",
+    "tests/simulation/drawing/test_keys.py",
+    "tests/structure/test_reference.py",
+)
+"""The tests that fail until a new field or key is declared, drawn, documented and passed on."""
 
 
 def changed_files() -> list[str]:
@@ -46,5 +58,12 @@ def nearby_tests(changed: Iterable[str], root: Path = ROOT) -> list[str]:
     return sorted(map(str, found))
 
 
+def guard_tests(changed: Iterable[str]) -> list[str]:
+    """Return `FORMAT_GUARDS` if one of these files declares a format, and otherwise nothing."""
+    return list(FORMAT_GUARDS) if any(name.startswith(FORMAT_FOLDERS) for name in changed) else []
+
+
 if __name__ == "__main__":
-    print(*nearby_tests(changed_files()), sep="\n")
+    find_tests = guard_tests if sys.argv[1:] == ["--guards"] else nearby_tests
+    for test in find_tests(changed_files()):
+        print(test)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.nearby import MAX_IMPORTERS, nearby_tests
+from tests.nearby import MAX_IMPORTERS, ROOT, guard_tests, nearby_tests
 
 TESTS = {
     "structure/test_rules.py": "",
@@ -35,3 +35,11 @@ def test_the_mirror_and_the_importers_are_near(tmp_path: Path, changed: str, exp
         (tmp_path / "tests" / name).write_text(text)
 
     assert nearby_tests([changed], tmp_path) == [f"tests/{name}" for name in (*expected, "structure/test_rules.py")]
+
+
+def test_a_new_key_meets_the_guards_of_the_formats() -> None:
+    guards = guard_tests(["README.md", "features/jobs/specs/task_shape.py"])
+
+    assert "tests/simulation/drawing/test_keys.py" in guards
+    assert all((ROOT / name).is_file() for name in guards)
+    assert guard_tests(["raft/log.py"]) == []

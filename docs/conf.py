@@ -17,16 +17,17 @@ PAGES = [
 ]
 SECTIONS = {
     "Start": ("docs/start", "install tutorial concepts comparison from-slurm from-mesos *"),
-    "Run work": (
-        "docs/work",
-        "commands workdir packages ssh batches sweeps report curves training gangs mpi services configuration cron "
-        "terminal page "
-        "resources gpus placement containers *",
-    ),
+    "Run commands and batches": ("docs/work", "commands workdir packages batches sweeps training gangs mpi cron elastic"),
+    "Run services": ("docs/work", "services configuration discovery autoscaling volumes stores"),
+    "Choose resources and hosts": ("docs/work", "resources memory gpus placement containers queue"),
+    "Watch and debug jobs": ("docs/work", "terminal page report curves ssh notify resident"),
+    "Use Slurm's commands": ("docs/work", "slurm slurm-steps"),
     "Python": ("docs/python", "calls commands actors schedulers simulator *"),
     "Integrations": ("docs/python/integrations", "*"),
     "Examples": ("examples", "*/README"),
-    "Operate": ("docs/operate", "lab production configuration isolation keys teams quotas monitoring maintenance *"),
+    "Set up a cluster": ("docs/operate", "lab production configuration isolation networks keys teams quotas"),
+    "Operate a cluster": ("docs/operate", "monitoring health troubleshooting maintenance removing-hosts recovery"),
+    "Add and plan capacity": ("docs/operate", "pools providers ephemeral what-if"),
     "Reference": ("docs", "reference/job-files reference/python-api reference/cli reference/settings * reference/*"),
     "Internals": ("docs/internals", "architecture *"),
     "Project": (".", "CHANGELOG benchmarks/README SECURITY CONTRIBUTING scripts/README tests/rig/README"),
@@ -40,6 +41,7 @@ extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "autod
 root_doc = "README"
 include_patterns = PAGES
 myst_heading_anchors = 4
+smartquotes_action = "qe"  # the default would turn the two hyphens of an option into a dash
 default_role = "code"
 add_module_names = False
 autoclass_content = "both"

@@ -46,7 +46,7 @@ Event = Literal[
     "moves_changed",  # an `AgentEntry` with moving volumes that has registered, or has confirmed an operation
     # -- in a leader, from `ClusterState`, which has no `ctx` to pass
     "framework_state_changed",  # the id of a framework that may have connected, left, ended, or stopped its last task
-    "copy_ended",  # a service's `TaskEntry`, before its resources are freed
+    "instance_ended",  # a service's `TaskEntry`, before its resources are freed
     # -- in an agent
     "agent_started",  # none; before the agent reads its records
     "recovered",  # the agent's records by key, after its workload is restored and before any task can end

@@ -21,7 +21,7 @@ class Endpoint(msgspec.Struct, frozen=True):
     """The IP address, or the host name, that the task's agent advertises."""
     ports: tuple[NamedPort, ...]
     index: int | None = None
-    """The number of a service's copy. None for a task of any other job."""
+    """The number of a service's instance. None for a task of any other job."""
 
     def address(self, port_name: str = "") -> str | None:
         """`HOST:PORT` of the named port, or None if the task has no such port. Without a name: the address of the first
@@ -64,14 +64,14 @@ class EndpointList(msgspec.Struct, frozen=True):
     recovering_agents: int = 0
     """The number of agents that have not reported their tasks to the current leader."""
     resting: frozenset[str] = frozenset()
-    """The addresses at which copies that are not ready are expected back."""
+    """The addresses at which instances that are not ready are expected back."""
     awaits_identities: bool = False
     """Whether the leader is new, and does not know `resting` yet."""
     is_withheld: bool = False
-    """Whether the leader does not know the addresses of all copies yet. `endpoints` then stays as it was."""
+    """Whether the leader does not know the addresses of all instances yet. `endpoints` then stays as it was."""
 
     def has_lost(self, place: str) -> bool:
-        """Whether no copy is at this `Endpoint.place` any more, and none is expected back there."""
+        """Whether no instance is at this `Endpoint.place` any more, and none is expected back there."""
         if self.awaits_identities or self.resting.issuperset(addresses_in(place)):
             return False
         return all(endpoint.place != place for endpoint in self.endpoints)

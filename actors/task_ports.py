@@ -57,8 +57,8 @@ def main_port(task: Task) -> int:
 
 
 def unchecked_port(task: Task, framework: FrameworkInfo) -> int:
-    """Return the main port of a service's copy if no readiness check connects to it, and otherwise 0."""
-    if task.command is None or not task.command.ports or not claimed_properties(framework.labels).has_copies:
+    """Return the main port of a service's instance if no readiness check connects to it, and otherwise 0."""
+    if task.command is None or not task.command.ports or not claimed_properties(framework.labels).has_service_instances:
         return 0
 
     port = main_port(task)

@@ -30,10 +30,10 @@ TASK_ID = "MESOS_TASK_ID"
 """The task this process runs. Command tasks only."""
 
 INDEX = "MESOS_ACTOR_INDEX"
-"""The index of an instance of a batch or a command, or of a service's copy."""
+"""The index of an instance of a batch, a command or a service."""
 
 LAUNCH = "MESOS_ACTOR_LAUNCH"
-"""A whole number from 1 that no other copy of the service has, or has had."""
+"""A whole number from 1 that no other instance of the service has, or has had."""
 
 SANDBOX = "MESOS_SANDBOX"
 """The absolute path of the sandbox, which is also the working directory at start."""

@@ -208,7 +208,7 @@ def possible_owners(volume_id: str) -> list[str]:
 
 
 def is_declared(volume_id: str, service: str, volume_names: Collection[str]) -> bool:
-    """Return whether a copy of the service with these volume names has a volume of this id."""
+    """Return whether an instance of the service with these volume names has a volume of this id."""
     stem, _, _ = volume_id.rpartition(".")
     return any(stem == f"{service}.{name}" for name in volume_names)
 

@@ -24,7 +24,7 @@ class JobInstruction(
 
 
 class Show(JobInstruction, frozen=True):
-    """Asks for the state of a service, a cron job or a namespace. `brief` omits a service's settled copies."""
+    """Asks for the state of a service, a cron job or a namespace. `brief` omits a service's settled instances."""
 
     brief: bool = False
 
@@ -46,23 +46,23 @@ class History(JobInstruction, frozen=True):
 
 
 class Scale(JobInstruction, frozen=True):
-    """Sets the number of a service's copies."""
+    """Sets the number of a service's instances."""
 
     instances: int
 
 
 class Retire(JobInstruction, frozen=True):
-    """Stops one copy of a service, such as `web.2`, without a replacement."""
+    """Stops one instance of a service, such as `web.2`, without a replacement."""
 
     copy: str = ""
 
 
 class Restart(JobInstruction, frozen=True):
-    """Replaces every copy of a service."""
+    """Replaces every instance of a service."""
 
 
 class Retry(JobInstruction, frozen=True):
-    """Starts the copies that wait after failures. `empty` accepts an empty volume in place of a lost volume."""
+    """Starts the instances that wait after failures. `empty` accepts an empty volume in place of a lost volume."""
 
     empty: bool = False
 

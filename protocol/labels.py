@@ -16,7 +16,7 @@ NICE_LABEL = "mesos-actor/nice"
 PREEMPTIBLE_LABEL = "mesos-actor/preemptible"
 """The framework's tasks yield for fair share, apart from as many as the value says."""
 MINIMUM_LABEL = "mesos-actor/min-instances"
-"""The ready copies that moves and preemptions must leave. Set for a stated minimum, and with volumes."""
+"""The ready instances that moves and preemptions must leave. Set for a stated minimum, and with volumes."""
 
 MAX_PRIORITY = 1_000
 """Priorities are from -MAX_PRIORITY to MAX_PRIORITY; the default is 0."""

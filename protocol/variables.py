@@ -90,7 +90,7 @@ def services_in_variables(text: str) -> list[str]:
 
 
 def services_in_templates(command: Command) -> dict[str, bool]:
-    """The services that the templates name, each with whether they need a ready copy of it."""
+    """The services that the templates name, each with whether they need a ready instance of it."""
     services: dict[str, bool] = {}
     for template in command.templates:
         for name, quoted, attribute in _IN_TAG.findall(" ".join(_TAG.findall(template.text))):

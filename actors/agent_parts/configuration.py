@@ -46,7 +46,7 @@ from mesos_actor.protocol.validation.rules import command_error
 TEMPLATES = local("templates")
 POLL_TIMER = "endpoints"
 POLL_US = SECOND_US // 2
-"""Well below a service's shutdown delay, within which a proxy must have dropped a copy."""
+"""Well below a service's shutdown delay, within which a proxy must have dropped an instance."""
 POLL_PER_ENDPOINT_US = 1_000
 """A long list is asked for less often, which bounds an agent's share of the leader's time."""
 SLOW_POLL_US = 5 * SECOND_US
@@ -65,7 +65,7 @@ class _Entry(msgspec.Struct, eq=False):
     launch: LaunchContainer | None
     #: The init steps that must still finish.
     after: set[TaskId]
-    #: Service -> whether it needs a ready copy.
+    #: Service -> whether it needs a ready instance.
     services: dict[str, bool]
     #: When it began to wait for them.
     since_us: int
@@ -160,9 +160,9 @@ class Configuration:
         if not known.exists:
             return f"the service {name!r}, which does not exist or is another team's; see: mesos-actor service list"
         if known.is_withheld:
-            return f"every copy in {name!r} to get a host; see: mesos-actor why {name.partition('.')[2]}"
+            return f"every instance in {name!r} to get a host; see: mesos-actor why {name.partition('.')[2]}"
         if entry.services[name] and not known.endpoints:
-            return f"a ready copy of {name!r}; see: mesos-actor why {name}"
+            return f"a ready instance of {name!r}; see: mesos-actor why {name}"
         return ""
 
     def _expand(self, ctx: Context, entry: _Entry, lists: dict[str, tuple[Endpoint, ...]]) -> str | None:
@@ -247,7 +247,7 @@ class Configuration:
             ctx.warn("bad_endpoints", service=message.service, text=repr(error))
             return
         if before is None and known.recovering_agents and not known.endpoints:
-            return  # a new leader may not have heard of the copies yet
+            return  # a new leader may not have heard of the instances yet
         self._lists[key] = known, ctx.now_us
         if known != before or any(entry.launch is not None for entry in self._entries.values()):
             self._advance(ctx, [entry for entry in self._entries.values() if entry.run.framework_id == key[0]])
@@ -279,9 +279,9 @@ class Configuration:
         lists = dict(entry.seen or {})
         if not run.pid or ctx.now_us < run.stream.running_since_us + SETTLE_US or run.stream.terminal:
             return
-        for name, needs_a_copy in entry.services.items():
+        for name, needs_an_instance in entry.services.items():
             known = self._lists.get((run.framework_id, name), (None, 0))[0]
-            if known is not None and not known.is_withheld and (known.endpoints or not needs_a_copy):
+            if known is not None and not known.is_withheld and (known.endpoints or not needs_an_instance):
                 lists[name] = known.endpoints
         is_due = not entry.is_rendering and ctx.now_us >= entry.render_at_us and len(lists) == len(entry.services)
         if entry.command.templates and is_due and (lists != entry.seen or entry.error):
@@ -295,7 +295,7 @@ class Configuration:
             self._reports.send_outdated(ctx, run, why)
 
     def _why_outdated(self, entry: _Entry, lists: dict[str, tuple[Endpoint, ...]]) -> str:
-        """Why the task must be replaced; empty if it need not. A copy that is down at its address has not moved."""
+        """Why the task must be replaced; empty if it need not. An instance that is down at its address has not moved."""
         framework_id = entry.run.framework_id
         known = {name: self._lists.get((framework_id, name), (EndpointList(), 0))[0] for name in lists}
         for name, place in entry.command.given_endpoints:

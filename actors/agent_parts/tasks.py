@@ -425,7 +425,7 @@ class Tasks:
         framework = self._workload.frameworks[run.framework_id].info
         image_check = None
         warning = ""
-        if image is not None and not task.init and claimed_properties(framework.labels).has_copies:
+        if image is not None and not task.init and claimed_properties(framework.labels).has_service_instances:
             warning = describe_unmounted(image.unmounted_paths)
             if not (task.has_checks or task.sidecar):
                 image_check = image.check

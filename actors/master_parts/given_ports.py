@@ -51,7 +51,7 @@ class _Service(msgspec.Struct):
     known_on: dict[AgentId, dict[str, int]] = {}
     """Agent -> each address that it may know -> the round in which it was last told."""
     identities: dict[FrameworkId, set[str]] = {}
-    """Job -> the addresses of its copies with volumes."""
+    """Job -> the addresses of its instances with volumes."""
     stored_addresses: set[str] = set()
     stored_agents: set[AgentId] = set()
     """What the registry has, whether or not the write that is under way succeeds."""
@@ -66,7 +66,7 @@ class _Answer(NamedTuple):
 
 
 class GivenPorts(TermPart):
-    """It has no timer while no task names a service, and no copy with a volume has a port."""
+    """It has no timer while no task names a service, and no instance with a volume has a port."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers) -> None:
         super().__init__(tables)
@@ -88,7 +88,7 @@ class GivenPorts(TermPart):
 
     @on_event("identities_declared")
     def keep_identities(self, ctx: Context, framework: FrameworkEntry) -> None:
-        """Keep the ports of a service's copies, in place of those that it has declared before."""
+        """Keep the ports of a service's instances, in place of those that it has declared before."""
         addresses = self._addresses_of_identities(framework)
         owner = port_owner(framework.info)
         if not addresses and owner not in self._services:

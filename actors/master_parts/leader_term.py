@@ -41,7 +41,7 @@ from mesos_actor.actors.master_parts.quarantine import Quarantine
 from mesos_actor.actors.master_parts.reconciliation import Reconciling
 from mesos_actor.actors.master_parts.resource_operations import ResourceOperations
 from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.master_parts.sharing.ended_copies import EndedCopies
+from mesos_actor.actors.master_parts.sharing.ended_instances import EndedInstances
 from mesos_actor.actors.master_parts.sharing.gang_launches import GangLaunches
 from mesos_actor.actors.master_parts.sharing.host_facts import MasterFacts
 from mesos_actor.actors.master_parts.sharing.past_use import PastUseWriter
@@ -103,7 +103,7 @@ class LeaderTerm:
         self.operations = ResourceOperations(tables, self.offers)
         self.launches = Launches(tables, self.sessions, self.offers, self.operations, self.job_keys)
         self.kills = Kills(tables)
-        self.ended_copies = EndedCopies(tables, self.offers)
+        self.ended_instances = EndedInstances(tables, self.offers)
         self.given_ports = GivenPorts(tables, self.registry, self.offers)
         self.image_lookups = ImageLookups(tables)
 
@@ -113,7 +113,7 @@ class LeaderTerm:
         self.failures = AgentFailures(tables, self.registry, self.portions, self.sessions, self.offers, self.history)
         self.stops = VoluntaryStops(tables, self.failures.ping_now)
         self.volume_moves = VolumeMoves(
-            tables, self.operations, self.kills, self.stops, self.ended_copies.keep_for_moves
+            tables, self.operations, self.kills, self.stops, self.ended_instances.keep_for_moves
         )
         self.agents = Agents(
             tables,

@@ -1,4 +1,4 @@
-"""A service's copy runs only where its volume is. So a move to a host that its constraints forbid would stop it."""
+"""A service's instance runs only where its volume is. So a move to a host that its constraints forbid would stop it."""
 
 from __future__ import annotations
 
@@ -39,6 +39,6 @@ def _staying_sites(cluster: ClusterState, service: FrameworkEntry, moving: Seque
     hosts = cluster.scheduling.state.hosts
     for task in service.tasks.values():
         index = task.task_id.removeprefix(f"{service.info.name}.").partition(".")[0]
-        is_copy = index.isdecimal() and not is_sidecar(task.task_id)
-        if is_copy and task.is_live and task not in moving and task.agent_id in hosts:
+        is_service_instance = index.isdecimal() and not is_sidecar(task.task_id)
+        if is_service_instance and task.is_live and task not in moving and task.agent_id in hosts:
             yield hosts[task.agent_id].spec.site

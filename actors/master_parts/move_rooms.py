@@ -32,7 +32,7 @@ def rooms_of(cluster: ClusterState, tasks: Iterable[TaskEntry], fixed_ports: ran
 
 
 def ports_on_target(cluster: ClusterState, target: AgentEntry, volume: Resource) -> tuple[ranges.Ranges, ranges.Ranges]:
-    """Of the ports that were picked for the volume's copy, return those that are free on the target, and the others."""
+    """Of the ports that were picked for the volume's instance, return those that are free on the target, and the others."""
     service = find_owner(cluster, volume)
     if service is None or service.identities is None:
         return (), ()
@@ -55,7 +55,7 @@ def ports_on_target(cluster: ClusterState, target: AgentEntry, volume: Resource)
 
 
 def find_owner(cluster: ClusterState, volume: Resource) -> FrameworkEntry | None:
-    """Return the service whose copy has this volume; None if there is no such service."""
+    """Return the service whose instance has this volume; None if there is no such service."""
     services = find_possible_owners(cluster, volume)
     volume_names = {name: (service.progress or Progress()).volume_names for name, service in services.items()}
     return services.get(choose_owner(volume.volume_id, volume_names))

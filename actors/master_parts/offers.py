@@ -109,7 +109,7 @@ class Offers(TermPart):
 
     @timer("returning")
     def begin_offering(self, ctx: Context, _rest: str) -> None:
-        # A batch that is late loses one turn, but a service would lose the rooms of its copies that are down.
+        # A batch that is late loses one turn, but a service would lose the rooms of its instances that are down.
         awaits_service = not self._returning.isdisjoint(self.cluster.services)
         if awaits_service and 0 <= ctx.now_us - self.term.since_us < MAX_RETURN_US - RETURN_PATIENCE_US:
             self.timers.arm(ctx, "returning", RETURN_PATIENCE_US)

@@ -184,7 +184,7 @@ class VolumeMoves(TermPart):
             check_room(self.cluster, target, volume.role, tasks, needs)
             if lost_ports and order.keeps_ports:
                 raise InvalidInput(
-                    f"the copy's port {lost_ports[0][0]} is taken there; choose another host, or add --new-ports"
+                    f"the instance's port {lost_ports[0][0]} is taken there; choose another host, or add --new-ports"
                 )
             self.operations.set_moves(ctx, target, [*target.moves, move], plan)
         except InvalidInput as error:
@@ -301,7 +301,7 @@ class VolumeMoves(TermPart):
         elif problem := self._await_rooms(ctx, source, move, watch):
             self._cancel(ctx, source, move, f"{target.info.hostname} has no room {problem}")
         elif 0 < watch.held_since_us < ctx.now_us - ROOM_WAIT_MINUTES * 60 * SECOND_US:
-            self._cancel(ctx, source, move, f"too few other copies were ready for {ROOM_WAIT_MINUTES} minutes")
+            self._cancel(ctx, source, move, f"too few other instances were ready for {ROOM_WAIT_MINUTES} minutes")
         elif not (sent.digest and received.digest):
             if received.is_ready and not watch.lacks_room_since_us and self._may_stop_users(ctx, source, move, watch):
                 watch.has_stopped_users |= self._stop_users(ctx, source, move)
@@ -331,7 +331,7 @@ class VolumeMoves(TermPart):
         return ""
 
     def _refused_stop(self, ctx: Context, tasks: Sequence[TaskEntry]) -> Decision | None:
-        """The decision about a service that cannot spare all its copies among the tasks now, if there is one."""
+        """The decision about a service that cannot spare all its instances among the tasks now, if there is one."""
         running = [task for task in tasks if task.state is TaskState.RUNNING and not task.summary.sidecar]
         running = [task for task in running if not self.cluster.agents[task.agent_id].is_ending(task)]
         for framework_id in sorted({task.framework_id for task in running} & self.cluster.services):
@@ -430,18 +430,18 @@ def _is_in_use(agent: AgentEntry, move: VolumeMove) -> bool:
 
 
 def _companions(cluster: ClusterState, agent: AgentEntry, volume: Resource) -> list[Resource]:
-    """Return the volumes that must stay on one host with `volume`, including itself: those of the same copy of a
+    """Return the volumes that must stay on one host with `volume`, including itself: those of the same instance of a
     service, which are called `SERVICE.NAME.INDEX`, and those that a task uses together with any of them."""
     own = [entry for entry in agent.total.volumes() if entry.role == volume.role]
-    ties = {entry: {_copy_of(cluster, entry), *users_of(agent, entry)} for entry in own}
+    ties = {entry: {_instance_of(cluster, entry), *users_of(agent, entry)} for entry in own}
     found = [volume]
     for known in found:  # the list grows meanwhile
         found += [entry for entry in own if ties[entry] & ties[known] and entry not in found]
     return found
 
 
-def _copy_of(cluster: ClusterState, volume: Resource) -> tuple[str, str]:
-    """The service's name and the copy's index. Without the service, the shortest name keeps most volumes together."""
+def _instance_of(cluster: ClusterState, volume: Resource) -> tuple[str, str]:
+    """The service's name and the instance's index. Without the service, the shortest name keeps most volumes together."""
     names = possible_owners(volume.volume_id)
     if not names:
         return volume.volume_id, ""

@@ -1,8 +1,8 @@
-"""Decides whether an update, a restart, a drain or the move of a volume may stop a service's ready copy now.
+"""Decides whether an update, a restart, a drain or the move of a volume may stop a service's ready instance now.
 
 The leader decides, because only the leader sees all of these at once. A host that has lost its power still looks
-connected for many seconds, so a copy counts only if its host has just answered. Nothing is stored: a new leader counts
-no copy whose host has not registered, and the schedulers ask again.
+connected for many seconds, so an instance counts only if its host has just answered. Nothing is stored: a new leader counts
+no instance whose host has not registered, and the schedulers ask again.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class VoluntaryStops(TermPart):
         ctx.send(framework.address, OperationResult(message.operation_id, ok=True, text=decision.obstacle, data=data))
 
     def decide(self, ctx: Context, service: FrameworkEntry, stops: Sequence[VoluntaryStop]) -> Decision:
-        """Return the stops after all of which the minimum holds, and whose copies can come back. If that depends on
+        """Return the stops after all of which the minimum holds, and whose instances can come back. If that depends on
         hosts that have not just answered, those are pinged, and the caller should ask again."""
         silent = self._silent_hosts(service, ctx.now_us)
         likely = DisruptionBudget(self.cluster, service, ctx.now_us)

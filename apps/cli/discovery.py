@@ -36,9 +36,9 @@ def endpoints(
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """List the addresses of a service's ready copies.
+    """List the addresses of a service's ready instances.
 
-    A copy leaves the list when its kill is requested, and is signalled after the service's shutdown_delay. With --watch
+    An instance leaves the list when its kill is requested, and is signalled after the service's shutdown_delay. With --watch
     and --json, each line is a JSON array. A watch continues through changes of leader and outages of the masters.
     """
 
@@ -46,9 +46,9 @@ def endpoints(
         found = await read_endpoints(client, await _name_or_id(client, service))
         print_rows(_rows(found.endpoints, port), COLUMNS, as_json, f"{service} has no endpoints")
         if found.is_withheld:
-            note("mesos-actor: the copies are listed when the host of each is known; see: mesos-actor service list")
+            note("mesos-actor: the instances are listed when the host of each is known; see: mesos-actor service list")
         if found.recovering_agents:
-            note(f"mesos-actor: {found.recovering_agents} agents are recovering; their copies are not listed")
+            note(f"mesos-actor: {found.recovering_agents} agents are recovering; their instances are not listed")
 
     async def follow(client: Client) -> None:
         name = await _name_or_id(client, service)
@@ -79,7 +79,7 @@ def dns(
     """Serve the endpoints of all services by DNS, in the foreground.
 
     SERVICE.mesos has A and AAAA records, and _SERVICE._tcp.mesos has SRV records with the ports. 0.SERVICE.mesos
-    is one copy, and all.SERVICE.mesos every copy, ready or not.
+    is one instance, and all.SERVICE.mesos every instance, ready or not.
     """
     from mesos_actor.features.dns.shell.endpoints import EndpointCache
     from mesos_actor.features.dns.shell.server import Zone, serving
@@ -98,5 +98,5 @@ def _rows(found: Sequence[Endpoint], port_name: str) -> list[Row]:
         {**msgspec.to_builtins(endpoint), "address": at} for endpoint in found if (at := endpoint.address(port_name))
     ]
     if found and not rows:
-        note(f"mesos-actor: --port {port_name}: no ready copy has such a port; without --port, all ports are shown")
+        note(f"mesos-actor: --port {port_name}: no ready instance has such a port; without --port, all ports are shown")
     return rows

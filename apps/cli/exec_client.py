@@ -116,8 +116,8 @@ def forward_command(
 ) -> None:
     """Print an address on this machine that leads to a TCP port of a job, and serve it until Ctrl-C.
 
-    Forwarding needs only the masters' port, and the same rights as `exec`. When the copy is replaced or moves, new
-    connections go to the new copy. Every user of this machine can connect to the address.
+    Forwarding needs only the masters' port, and the same rights as `exec`. When the instance is replaced or moves, new
+    connections go to the new instance. Every user of this machine can connect to the address.
     """
     from mesos_actor.features.commands.shell.forwarding import Forwarder
 
@@ -212,7 +212,7 @@ async def _waiting_reason(client: Client, target: JobTarget) -> str:
 
 
 async def _running_tasks(client: Client, target: JobTarget, purpose: str) -> list[TaskRow]:
-    """Return the running tasks of the target's job or copy. Raises Unavailable if there are none now, and NotFound if
+    """Return the running tasks of the target's job or instance. Raises Unavailable if there are none now, and NotFound if
     the job has ended."""
     job = await find_job(client, target.job["framework_id"])
     if has_ended(job):

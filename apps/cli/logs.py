@@ -41,7 +41,7 @@ def logs(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Print the standard output and standard error of a job or a task, running or ended. For a job, this prints the
-    latest attempt of every instance or copy, with the task's id before each line; for a cron job, the latest run.
+    latest attempt of every instance, with the task's id before each line; for a cron job, the latest run.
 
     \b
     Examples:

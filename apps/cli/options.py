@@ -174,7 +174,7 @@ FileRole = Annotated[
     str, Option("--role", metavar="ROLE", help="The role to use if the file names no role. *: your default role.")
 ]
 AsJson = Annotated[bool, Option("--json", help="Print JSON for programs instead of text.")]
-TaskName = Annotated[str, Argument(metavar="TASK", help="A task's id, a copy (web.0), or a job with one task.")]
+TaskName = Annotated[str, Argument(metavar="TASK", help="A task's id, an instance (web.0), or a job with one task.")]
 JobOrTask = Annotated[str, Argument(metavar="JOB|TASK", help="A job's name or number, or a task such as web.0.")]
 OfJob = Annotated[str, Option("--job", metavar="JOB", help="The task's job, if that is unclear.")]
 OnlyJob = Annotated[str, Option("--job", metavar="JOB", help="Show only this job.")]

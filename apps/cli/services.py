@@ -35,10 +35,10 @@ SERVICES = (
     Column("STATE", "state"),
     Column("RUNNING", lambda row: f"{row.get('running', '?')}/{row.get('instances', '?')}", right=True),
     Column("READY", lambda row: _ready(row), right=True),
-    Column("FAILURES", lambda row: sum(copy["failures"] for copy in row["copies"]), right=True),
+    Column("FAILURES", lambda row: sum(instance["failures"] for instance in row["copies"]), right=True),
     Column("VERSION", "version", right=True),
     Column("UPDATE", lambda row: _update(row), optional=1),
-    Column("COPIES", lambda row: [c["task_id"] for c in row.get("copies", []) if c["task_id"]], optional=2),
+    Column("INSTANCES", lambda row: [c["task_id"] for c in row.get("copies", []) if c["task_id"]], optional=2),
 )
 VERSIONS = (
     Column("VERSION", lambda row: f"{'* ' if row['current'] else ''}{row['version']}", right=True),
@@ -50,7 +50,7 @@ VERSIONS = (
 Name = Annotated[str, Argument(help="The service's name or number.")]
 Wait = Annotated[
     bool,
-    Option("--wait", help="Wait until every copy runs the new version; exit with 1 if that version does not come up."),
+    Option("--wait", help="Wait until every instance runs the new version; exit with 1 if that version does not come up."),
 ]
 
 
@@ -58,16 +58,16 @@ def apply(
     file: Annotated[Path, Argument(help="The service, as TOML or JSON; - reads standard input.")],
     wait: Wait = False,
     dry_run: Annotated[
-        bool, Option("--dry-run", help="Only show what would change, and which copies would be replaced.")
+        bool, Option("--dry-run", help="Only show what would change, and which instances would be replaced.")
     ] = False,
     role: FileRole = "*",
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Start a service, or update the service of this name copy by copy.
+    """Start a service, or update the service of this name instance by instance.
 
-    No copy is ended before its replacement is healthy, and a failed update returns to the last good version. Changing a
-    key that does not affect tasks (instances, update, labels, …) replaces no copy. Without `instances`, the number of
-    copies stays. A file can have several [[service]] tables, which `after` puts in order. `mesos-actor apply` does the
+    No instance is ended before its replacement is healthy, and a failed update returns to the last good version. Changing a
+    key that does not affect tasks (instances, update, labels, …) replaces no instance. Without `instances`, the number of
+    instances stays. A file can have several [[service]] tables, which `after` puts in order. `mesos-actor apply` does the
     same, and also takes the other kinds of file.
 
     \b
@@ -87,7 +87,7 @@ def apply(
 
 @listing
 def list_services(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """List the services and their copies. FAILURES counts how often in a row copies have ended by their own fault: look
+    """List the services and their instances. FAILURES counts how often in a row instances have ended by their own fault: look
     at mesos-actor tasks, and at their logs."""
     rows: list[Row] = []
     found = live_services(cluster, "")
@@ -107,10 +107,10 @@ def list_services(cluster: Connection = CLUSTER, as_json: AsJson = False) -> Non
 def _notes(row: Row) -> list[str]:
     name = row["name"]
     stranded = row.get("stranded", ())
-    notes = [f"{name}: {copy} has nowhere to go, and runs until the drain's deadline at least" for copy in stranded]
+    notes = [f"{name}: {instance} has nowhere to go, and runs until the drain's deadline at least" for instance in stranded]
     notes.append(rollback_text(row))
     notes += [f"{name}: {text}" for text in row.get("oversized", ())]
-    reasons = filter(None, (copy.get("given_up") for copy in row["copies"]))
+    reasons = filter(None, (instance.get("given_up") for instance in row["copies"]))
     notes += [f"{name}: {reason}, and apply the service anew" for reason in reasons]
     notes.append(why_blocked(row))
     return list(filter(None, notes))
@@ -134,7 +134,7 @@ def _ready(row: Row) -> str:
 
 
 def _update(row: Row) -> str:
-    """How many copies run the wanted version, while not all do."""
+    """How many instances run the wanted version, while not all do."""
     update = row.get("update")
     if not update or not update["behind"]:
         return ""
@@ -145,24 +145,24 @@ def _update(row: Row) -> str:
 
 def scale(
     name: Name,
-    instances: Annotated[int, Argument(help="How many copies.", parser=whole(0))],
+    instances: Annotated[int, Argument(help="How many instances.", parser=whole(0))],
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Change the number of a service's copies. Running copies are not replaced."""
+    """Change the number of a service's instances. Running instances are not replaced."""
     job = the_service(cluster, name)
     instruct_service(cluster, job, instructions.Scale(instances))
     print(printable(f"{job['name']}: {instances} wanted"))
 
 
 def retire(
-    task: Annotated[str, Argument(metavar="COPY", help="A copy, such as web.2, or its task's id.")],
+    task: Annotated[str, Argument(metavar="INSTANCE", help="An instance, such as web.2, or its task's id.")],
     job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Stop one chosen copy gracefully, and lower the service's number of copies by one."""
+    """Stop one chosen instance gracefully, and lower the service's number of instances by one."""
     service_name = instance_of(task).rpartition(".")[0]
     if not service_name:
-        raise InvalidInput(f"{task!r} is not a copy; give one like {task}.0, from: mesos-actor show {task}")
+        raise InvalidInput(f"{task!r} is not an instance; give one like {task}.0, from: mesos-actor show {task}")
 
     found = the_service(cluster, job or service_name)
     if service_name == str(found["number"]):
@@ -172,7 +172,7 @@ def retire(
 
 
 def restart(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
-    """Replace every copy by a new copy of the same version, as an update does."""
+    """Replace every instance by a new instance of the same version, as an update does."""
     _change(cluster, name, instructions.Restart(), wait)
 
 
@@ -182,7 +182,7 @@ def retry(
     empty: Annotated[bool, Option("--empty", help="Start with an empty volume in place of a lost volume.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Retry now: start the copies that wait after failures or were given up, and resume a stopped update.
+    """Retry now: start the instances that wait after failures or were given up, and resume a stopped update.
 
     A service whose only volume was lost waits for this command too. Restore the volume first, or give --empty.
     """
@@ -195,7 +195,7 @@ def promote(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> No
 
 
 def pause(name: Name, cluster: Connection = CLUSTER) -> None:
-    """Hold an update until `resume`. If the new copies fail meanwhile, the update still rolls back."""
+    """Hold an update until `resume`. If the new instances fail meanwhile, the update still rolls back."""
     instruct_service(cluster, the_service(cluster, name), instructions.Pause())
     print(f"{name}: the update is paused")
 
@@ -220,7 +220,7 @@ def rollback(
     wait: Wait = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Go back to the last good version, copy by copy and without canaries. The number of copies stays as it is."""
+    """Go back to the last good version, instance by instance and without canaries. The number of instances stays as it is."""
     _change(cluster, name, instructions.Rollback(to), wait)
 
 
@@ -236,7 +236,7 @@ def remove(
     names: Annotated[list[str], Argument(metavar="NAME...", help="The services' names.")],
     cluster: Connection = CLUSTER,
 ) -> None:
-    """End services and all their copies. Their volumes stay until `volume destroy`."""
+    """End services and all their instances. Their volumes stay until `volume destroy`."""
     for name, found in {name: the_service(cluster, name) for name in names}.items():
         instruct_service(cluster, found, instructions.Remove())
         print(f"{name}: being removed")
@@ -265,7 +265,7 @@ def import_file(
 
 
 service = Subcommands(
-    "Keep N copies of a task running: apply, list, scale, rollback.",
+    "Keep N instances of a task running: apply, list, scale, rollback.",
     apply,
     list_services,
     scale,

@@ -75,7 +75,7 @@ def _service_row(name: str, harms: dict[int, Harm]) -> dict[str, str]:
         "SERVICE": name,
         "DAYS DOWN": str(sum(day.down_s > 0 for day in days)),
         "DOWN": _mean_and_worst([day.down_s for day in days], " s"),
-        "SHORT OF COPIES": _mean_and_worst([day.short_s for day in days], " s"),
+        "SHORT OF INSTANCES": _mean_and_worst([day.short_s for day in days], " s"),
     }
 
 

@@ -85,7 +85,7 @@ def _cancel_instance(cluster: Connection, target: JobTarget) -> None:
     job = target.job
     if kind_of(job) != "batch":
         retire = (
-            f"; to have one copy fewer: mesos-actor service retire {target.part}" if kind_of(job) == "service" else ""
+            f"; to have one instance fewer: mesos-actor service retire {target.part}" if kind_of(job) == "service" else ""
         )
         fail(
             f"{target.part} is a task of {label(job)}, which is not a batch; end the task with: mesos-actor kill "
@@ -258,7 +258,7 @@ def _batches(cluster: Connection, names: list[str]) -> list[JobTarget]:
 
 
 def kill(
-    task: Annotated[str, Argument(metavar="TASK", help="A task's id, or an instance or a copy: web.0.")],
+    task: Annotated[str, Argument(metavar="TASK", help="A task's id, or an instance: web.0.")],
     job: OfJob = "",
     for_good: Annotated[
         bool,

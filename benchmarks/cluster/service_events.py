@@ -29,7 +29,7 @@ from mesos_actor.testing import LocalCluster
 CLIENTS = 2
 PAUSE_S = 0.05
 MARGIN_S = 5.0
-"""How long the load goes on after an event, while the last old copies stop."""
+"""How long the load goes on after an event, while the last old instances stop."""
 LIMIT_S = 300
 HOSTS = ("h1", "h2", "h3")
 

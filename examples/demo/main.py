@@ -41,7 +41,7 @@ CHUNKS = 60
 AGENTS = 3
 AGENT_CPUS = 4
 USERS_CPUS = AGENTS * AGENT_CPUS - 3
-"""What the service's three copies leave."""
+"""What the service's three instances leave."""
 FAIR_CPUS = 4
 """Half of that, in whole tasks of two cpus."""
 MASTERS = 3

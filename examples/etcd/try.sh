@@ -81,5 +81,5 @@ check "volumes grown by a rolling update"
 
 mesos-actor service remove etcd
 await is_idle
-for copy in 0 1 2; do mesos-actor volume destroy --yes etcd.data.$copy; done
+for instance in 0 1 2; do mesos-actor volume destroy --yes etcd.data.$instance; done
 mesos-actor reservation list

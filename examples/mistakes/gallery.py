@@ -35,7 +35,7 @@ def each_item_succeeds_once(scheduler: type[schedulers.Sweep], plan: Plan) -> No
     sim.until(lambda: not host.driver.offers.offers, within_s=1)
 
 
-def six_copies_run(scheduler: type[schedulers.Service], plan: Plan) -> None:
+def six_instances_run(scheduler: type[schedulers.Service], plan: Plan) -> None:
     sim = cluster(plan=plan)
     sim.spawn(scheduler)
     sim.run(for_s=60)
@@ -115,7 +115,7 @@ EXHIBITS = (
             schedulers.NeverRevives,
         ),
     ),
-    Exhibit(schedulers.Service, six_copies_run, (schedulers.BuriesUnreachable,)),
+    Exhibit(schedulers.Service, six_instances_run, (schedulers.BuriesUnreachable,)),
     Exhibit(schedulers.Mailer, no_letter_is_sent_twice, (schedulers.TrustsDropped,)),
     Exhibit(schedulers.Nightly, both_nights_are_done, (schedulers.TrustsOldRecords,)),
     Exhibit(

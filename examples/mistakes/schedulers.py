@@ -172,7 +172,7 @@ class NeverRevives(Sweep):
 
 
 class Service(Sweep):
-    """Keeps six copies running, and no more."""
+    """Keeps six instances running, and no more."""
 
     items = range(6)
     command = "sleep 100000"
@@ -186,7 +186,7 @@ class Service(Sweep):
 
 
 class BuriesUnreachable(Service):
-    """Takes UNREACHABLE for an end, and so has too many copies when the host returns."""
+    """Takes UNREACHABLE for an end, and so has too many instances when the host returns."""
 
     def on_old_attempt(self, status: Status) -> None:
         pass

@@ -1,4 +1,4 @@
-"""The stream's framework: it runs as many copies of consumer.py as the backlog of orders needs."""
+"""The stream's framework: it runs as many instances of consumer.py as the backlog of orders needs."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """A fixed address in front of a service that scales from zero.
 
-It holds each TCP connection until a copy is ready, and gives it to the copy with the fewest. The cluster keeps the
-copies' addresses in the file `copies`, and reads the number of connections from the port `load`.
+It holds each TCP connection until an instance is ready, and gives it to the instance with the fewest. The cluster keeps the
+instances' addresses in the file `instances`, and reads the number of connections from the port `load`.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from collections import Counter
 from pathlib import Path
 
 HOLD_S = 600
-"""How long a connection waits for a copy, which may need a free GPU, and time to load its model."""
+"""How long a connection waits for an instance, which may need a free GPU, and time to load its model."""
 CONNECT_S = 5
 MAX_CONNECTIONS = 400
 
@@ -29,33 +29,33 @@ async def pipe(reader: StreamReader, writer: StreamWriter) -> None:
 
 class Front:
     def __init__(self) -> None:
-        self.by_copy: Counter[str] = Counter()
+        self.by_instance: Counter[str] = Counter()
         self.connections = 0
         #: The most since the cluster last asked. Short requests would otherwise go uncounted.
         self.peak = 0
 
-    def copies(self) -> list[str]:
-        """Return the addresses of the ready copies, the least busy first."""
-        return sorted(Path("copies").read_text().split(), key=self.by_copy.__getitem__)
+    def instances(self) -> list[str]:
+        """Return the addresses of the ready instances, the least busy first."""
+        return sorted(Path("instances").read_text().split(), key=self.by_instance.__getitem__)
 
     async def connect(self) -> tuple[str, StreamReader, StreamWriter]:
         while True:
-            for address in self.copies():
+            for address in self.instances():
                 host, _, port = address.rpartition(":")
-                with contextlib.suppress(OSError):  # the copy has just stopped
+                with contextlib.suppress(OSError):  # the instance has just stopped
                     reader, writer = await asyncio.wait_for(asyncio.open_connection(host, int(port)), CONNECT_S)
                     return address, reader, writer
             await asyncio.sleep(0.2)
 
     async def forward(self, from_client: StreamReader, to_client: StreamWriter) -> None:
-        address, from_copy, to_copy = await asyncio.wait_for(self.connect(), HOLD_S)
-        self.by_copy[address] += 1
-        requests = asyncio.create_task(pipe(from_client, to_copy))
-        await pipe(from_copy, to_client)
+        address, from_instance, to_instance = await asyncio.wait_for(self.connect(), HOLD_S)
+        self.by_instance[address] += 1
+        requests = asyncio.create_task(pipe(from_client, to_instance))
+        await pipe(from_instance, to_client)
 
         requests.cancel()
-        to_copy.close()
-        self.by_copy -= Counter([address])
+        to_instance.close()
+        self.by_instance -= Counter([address])
 
     async def serve_client(self, reader: StreamReader, writer: StreamWriter) -> None:
         self.connections += 1
@@ -64,7 +64,7 @@ class Front:
             if self.connections <= MAX_CONNECTIONS:
                 await self.forward(reader, writer)
         except TimeoutError:
-            print(f"no copy was ready within {HOLD_S} s; see: mesos-actor why model", flush=True)
+            print(f"no instance was ready within {HOLD_S} s; see: mesos-actor why model", flush=True)
         finally:
             self.connections -= 1
             writer.close()

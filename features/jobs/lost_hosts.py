@@ -16,7 +16,7 @@ FORGIVE_US = 8 * 3_600 * 1_000_000
 """An attempt forgives one earlier loss for each such time that it runs."""
 
 LostHosts: TypeAlias = tuple[AgentId, ...]
-"""The different agents that were lost under one instance or copy, oldest first."""
+"""The different agents that were lost under one instance, oldest first."""
 
 
 def is_host_lost(status: Status) -> bool:

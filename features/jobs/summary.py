@@ -56,7 +56,7 @@ def is_over(job: JobStanding) -> bool:
 
 def state_of(job: JobStanding) -> JobState:
     """Return the job's state. It waits while none of its tasks is launched; a cron job, between its runs. A service
-    without copies is idle, and so is a namespace without actors."""
+    without instances is idle, and so is a namespace without actors."""
     if has_ended(job):
         return state_of_outcome(job.get("outcome", ""))
     if kind_of(job) in ("service", "actors") and not job.get("tasks") and job.get("progress", {}).get("wanted") == 0:
@@ -85,7 +85,7 @@ def short_commit(commit: str) -> str:
 
 
 def count_waiting(progress: ProgressCounts) -> int:
-    """Return how many instances or copies have not started, given the `progress` of a batch's or a service's row."""
+    """Return how many instances have not started, given the `progress` of a batch's or a service's row."""
     return max(0, progress["wanted"] - sum(progress[name] for name in ("running", "done", "failed", "skipped")))
 
 
@@ -98,7 +98,7 @@ def task_id_of(instance: str, attempt: int) -> str:
 
 
 def instance_of(task_id: str) -> str:
-    """Return the name that all attempts of an instance or a copy share: `web.0` for `web.0.3`, and `web.0:log` for
+    """Return the name that all attempts of an instance share: `web.0` for `web.0.3`, and `web.0:log` for
     its sidecar `web.0.3:log`. Any other id is returned as it is."""
     match = _TASK_ID.fullmatch(task_id)
     if match is None:

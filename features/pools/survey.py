@@ -71,13 +71,13 @@ def count_peers(view: View, work: Unmet) -> list[Peers | None]:
 
 
 def find_host_services(cluster: ClusterState) -> list[Demand]:
-    """Return one copy of each service with `every_host`."""
-    copies = []
+    """Return one instance of each service with `every_host`."""
+    instances = []
     for framework in cluster.frameworks.values():
-        copy = None if framework.progress is None else framework.progress.per_host
-        if copy is not None and framework.info.roles:
-            copies.append(Demand(framework.info.roles[0], copy.resources, 1, constraints=copy.constraints))
-    return copies
+        instance = None if framework.progress is None else framework.progress.per_host
+        if instance is not None and framework.info.roles:
+            instances.append(Demand(framework.info.roles[0], instance.resources, 1, constraints=instance.constraints))
+    return instances
 
 
 def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> PlannedHost:
@@ -91,12 +91,12 @@ def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> PlannedHost
         overhead_ms = min(MAX_OVERHEAD_MS, pool.lifetime_ms // 4)
         room.left_ms = pool.lifetime_ms - overhead_ms
 
-    for copy in host_services:
-        request = Request.of(copy, is_on_every_host=True)
+    for instance in host_services:
+        request = Request.of(instance, is_on_every_host=True)
         if room.count_fitting(request):
             room.add_tasks(request, 1)
 
-    # Only now, because a new host with GPUs refuses work without any. These copies run there all the same.
+    # Only now, because a new host with GPUs refuses work without any. These instances run there all the same.
     room.kind = "new"
     return room
 

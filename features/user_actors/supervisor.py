@@ -13,7 +13,7 @@ from mesos_actor._version import __version__
 from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.constraints import first_unmet, parse_constraint, with_constraints
 from mesos_actor.features.calls.environment import BUILDING, Environment, with_modules
-from mesos_actor.features.jobs.service.copies import is_over
+from mesos_actor.features.jobs.service.instances import is_over
 from mesos_actor.features.user_actors import frames
 from mesos_actor.features.user_actors.directory import Directory, Entry
 from mesos_actor.features.user_actors.frames import Assignment, Name, encode

@@ -22,8 +22,8 @@ MAX_MEMORY_BYTES = 128 << 20
 MAX_CPU_S = 2
 
 
-class _Copies(list[dict[str, Any]]):
-    """A service's ready copies. `service.db.host` is that of the first."""
+class _Instances(list[dict[str, Any]]):
+    """A service's ready instances. `service.db.host` is that of the first."""
 
     def __getattr__(self, name: str) -> Any:
         if self and name in self[0]:
@@ -42,7 +42,7 @@ def render(templates: Sequence[Sequence[str]], facts: Mapping[str, Any]) -> list
     seen = {
         **facts,
         "port": ports,
-        "service": {name: _Copies(endpoints) for name, endpoints in facts["service"].items()},
+        "service": {name: _Instances(endpoints) for name, endpoints in facts["service"].items()},
     }
     texts: list[str] = []
     for path, source in templates:
@@ -54,7 +54,7 @@ def render(templates: Sequence[Sequence[str]], facts: Mapping[str, Any]) -> list
         except Exception as error:  # noqa: BLE001 - an expression can raise anything
             frames = traceback.walk_tb(error.__traceback__)
             lines = [line for frame, line in frames if frame.f_code.co_filename in ("<template>", "<unknown>")]
-            text = str(error).replace(f"{__name__}._Copies object", "the list of copies")[:500]
+            text = str(error).replace(f"{__name__}._Instances object", "the list of instances")[:500]
             place = f"{path}, line {lines[-1]}" if lines else path
             raise FetchError(f"{place}: {text.encode(errors='replace').decode()}") from None
         if sum(map(len, texts)) > MAX_RENDERED_CHARS:

@@ -56,8 +56,8 @@ class KindProperties(Struct, frozen=True, kw_only=True):
     """Submitting a name that is in use there refers to the existing job. None: names may repeat."""
     runs_to_completion: bool = False
     """Its work is known from its submission on. So its end can be estimated, and its log is kept for another try."""
-    has_copies: bool = False
-    """It keeps numbered copies running under a name in DNS, and binds them to their volumes."""
+    has_service_instances: bool = False
+    """It keeps numbered instances running under a name in DNS, and binds them to their volumes."""
     has_definition: bool = True
     """Its log holds a job file, which the history keeps, and not its user's data."""
     runs_until_stopped: bool = False
@@ -72,7 +72,7 @@ class KindProperties(Struct, frozen=True, kw_only=True):
     """With an older log it would do finished work again, so after a restore it waits for an operator."""
     polled_instruction: str = ""
     """An instruction that changes nothing, and that the owner sends too often for the audit log."""
-    unit: tuple[str, str] = ("copy", "copies")
+    unit: tuple[str, str] = ("instance", "instances")
     """What it keeps ready, in the singular and the plural."""
 
 
@@ -81,7 +81,7 @@ KINDS = {
     "batch": KindProperties(
         runs_to_completion=True, declares_batch_demand=True, may_fix_ports=True, is_held_by_restores=True
     ),
-    "service": KindProperties(name_unique_in="team", has_copies=True, runs_until_stopped=True, may_fix_ports=True),
+    "service": KindProperties(name_unique_in="team", has_service_instances=True, runs_until_stopped=True, may_fix_ports=True),
     "cron": KindProperties(name_unique_in="team", is_held_by_restores=True),
     "actors": KindProperties(
         name_unique_in="principal",
@@ -299,7 +299,7 @@ class Fault(Value, frozen=True):
 
     kind: FaultKind
     count: int = 1
-    """How many copies or instances have it."""
+    """How many instances have it."""
     task_id: Id[str] = ""
     """A task that shows it."""
     text: Id[str] = ""
@@ -317,7 +317,7 @@ class Pending(Value, frozen=True):
 
 
 class ScaleDecision(Value, frozen=True):
-    """A change of the number of copies by autoscaling, and the number that caused it."""
+    """A change of the number of instances by autoscaling, and the number that caused it."""
 
     at_us: int
     from_copies: int
@@ -338,12 +338,12 @@ class Scaling(Value, frozen=True):
 
 
 class Progress(Value, frozen=True):
-    """The state of a job in numbers. They count a service's copies, a batch's instances, or a cron job's kept runs."""
+    """The state of a job in numbers. They count a service's or a batch's instances, or a cron job's kept runs."""
 
     wanted: int = 0
     running: int = 0
     ready: int = 0
-    """Copies that run and pass their checks."""
+    """Instances that run and pass their checks."""
     done: int = 0
     failed: int = 0
     skipped: int = 0
@@ -351,7 +351,7 @@ class Progress(Value, frozen=True):
     version: int = 0
     """The version that a service is to run."""
     outdated: int = 0
-    """Copies that the current update has yet to replace."""
+    """Instances that the current update has yet to replace."""
     can_roll_back: bool = False
     schedule: Id[str] = ""
     next_run_us: int = 0
@@ -362,17 +362,17 @@ class Progress(Value, frozen=True):
     """Why a batch starts nothing now, if that is its own wish: `held`, `starts later`, `waits for job 7`."""
     scaling: Scaling | None = None
     per_host: Pending | None = None
-    """The copy that a service with `every_host` wants on each host."""
+    """The instance that a service with `every_host` wants on each host."""
     only_adds: bool = False
-    """Whether a service's pending copies are all added ones, or successors of copies that still run."""
+    """Whether a service's pending instances are all added ones, or successors of instances that still run."""
     restarts: int = 0
-    """How often a service's copies have crashed in the last day."""
+    """How often a service's instances have crashed in the last day."""
     constraints: Few[Id[str]] = ()
     """Of a service that uses volumes: what a host must meet if these volumes are to move there."""
     excused: int = 0
-    """A service's copies that a drain has stopped within the minimum."""
+    """A service's instances that a drain has stopped within the minimum."""
     slow_stop: Id[str] = ""
-    """Tells of a copy that was killed at the end of its `kill_grace`."""
+    """Tells of an instance that was killed at the end of its `kill_grace`."""
     volume_names: Few[Id[str]] = ()
     """The names in a service's tables `volume`."""
 

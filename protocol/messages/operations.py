@@ -127,7 +127,7 @@ class MoveVolume(Message, frozen=True):
     needs: Resources = Resources()
     """The scalars and fixed ports in the definitions of the volume's services. A target without them is refused."""
     keeps_ports: bool = False
-    """True: a target is refused too if the ports that were picked for the volume's copy are taken there."""
+    """True: a target is refused too if the ports that were picked for the volume's instance are taken there."""
 
 
 class TransferReport(Message, frozen=True):

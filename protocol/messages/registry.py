@@ -172,7 +172,7 @@ class GivenPortsRecord(Record, frozen=True):
     agents: tuple[AgentId, ...] = ()
     """The agents of those tasks."""
     services: tuple[FrameworkId, ...] = ()
-    """The jobs whose copies have some of the addresses as their identities."""
+    """The jobs whose instances have some of the addresses as their identities."""
 
 
 class EventsRecord(Record, frozen=True):

@@ -42,7 +42,7 @@ EXPIRED = "Framework has been removed: it was disconnected for longer than its f
 # -- framework to master --------------------------------------------------------------------------------------------
 
 IDENTITIES_LABEL = "mesos-actor/stable-identities"
-"""The service declares `Identities`. A new leader awaits them before it says where the copies are."""
+"""The service declares `Identities`. A new leader awaits them before it says where the instances are."""
 PERMIT_US = 15_000_000
 """A task whose stop was permitted counts as stopped for so long, even if no kill follows."""
 
@@ -120,16 +120,16 @@ class Suppress(Message, frozen=True):
 
 
 class Identity(Value, frozen=True):
-    """The address of a copy with a volume, whether the copy runs or not. (Kubernetes: StatefulSet)"""
+    """The address of an instance with a volume, whether the instance runs or not. (Kubernetes: StatefulSet)"""
 
     index: int
     agent_id: Id[AgentId]
     host: Id[str] = ""
-    """The agent's address at the copy's last launch. It is used once the leader has forgotten that agent."""
+    """The agent's address at the instance's last launch. It is used once the leader has forgotten that agent."""
     ports: Few[NamedPort] = ()
-    """Those of the copy's last task."""
+    """Those of the instance's last task."""
     picked: Few[NamedPort] = ()
-    """The ports that the cluster has chosen for the copy, including those that only a rollback would need."""
+    """The ports that the cluster has chosen for the instance, including those that only a rollback would need."""
     is_settled: bool = False
     """Whether a task has run at this address. Until then, a port that is taken is replaced by another."""
 
@@ -139,13 +139,13 @@ class Identity(Value, frozen=True):
 
 
 class Identities(Value, frozen=True):
-    """The identities of all copies of one service."""
+    """The identities of all instances of one service."""
 
     members: Few[Identity] = ()
     scaled_away: Few[Identity] = ()
     """These are not listed, but their ports are kept."""
     is_complete: bool = True
-    """False while a new service has not placed all its copies."""
+    """False while a new service has not placed all its instances."""
 
 
 class RequestDemand(Message, frozen=True):
@@ -155,7 +155,7 @@ class RequestDemand(Message, frozen=True):
     demands: Few[Demand] = ()
     operation_id: Id[OperationId] = OperationId("")
     kept_rooms: Many[KeptRoom] = ()
-    """Replaces the rooms that are kept for the copies of a submitted service. Ignored for other frameworks."""
+    """Replaces the rooms that are kept for the instances of a submitted service. Ignored for other frameworks."""
     identities: Identities | None = None
     """Those of a submitted service with volumes. Ignored for other frameworks."""
 
@@ -165,9 +165,9 @@ class VoluntaryStop(Value, frozen=True):
 
     task_id: Id[TaskId]
     minimum: int
-    """The ready copies that must remain."""
+    """The ready instances that must remain."""
     restarts_in_place: bool = False
-    """Whether the copy's next task can run only on the same host."""
+    """Whether the instance's next task can run only on the same host."""
 
 
 class RequestStops(Message, frozen=True):
@@ -215,7 +215,7 @@ class TemplatesEdited(Message, frozen=True):
 
 
 def shortage_text(task_id: str, left: int, minimum: int) -> str:
-    """Return why a task must not stop if only `left` copies would be ready then, and how to stop it anyway."""
+    """Return why a task must not stop if only `left` instances would be ready then, and how to stop it anyway."""
     return (
         f"stopping {task_id} would leave {left} ready, and the minimum is {minimum}; to go on anyway, apply the "
         f"service with min_instances = {left}"

@@ -18,7 +18,7 @@ class JobFindings(TypedDict, total=False):
     declined: list[str]
     """For a framework without a declared demand: sentences on what it has declined, and what its author can do."""
     kept_on: list[str]
-    """Some of the hosts on which room is kept for a service's copies."""
+    """Some of the hosts on which room is kept for a service's instances."""
     unexplained_hosts: int
     """In a large cluster: the hosts that were not looked at. `--all` looks at every host."""
 
@@ -161,7 +161,7 @@ class Description(TypedDict):
     tasks: list[TaskRow]
     """The live tasks and the last tasks of the newest instances, with their measured use; or the one asked about."""
     last_crashed: NotRequired[TaskRow]
-    """Of a service: the newest copy that has failed."""
+    """Of a service: the newest instance that has failed."""
     curves: NotRequired[dict[str, JsonObject]]
     """The [curves](../work/curves.md) that `show` draws, by their tasks' ids."""
     files: NotRequired[KeptFiles]

@@ -24,9 +24,9 @@ class ScaleChange(TypedDict):
     time_us: int
     """When it was made."""
     before: int
-    """The copies until then."""
+    """The instances until then."""
     after: int
-    """The copies from then on."""
+    """The instances from then on."""
     value: float
     """The number at that time."""
 
@@ -35,11 +35,11 @@ class ScaleState(TypedDict):
     """How a service scales by itself."""
 
     min: int
-    """The fewest copies."""
+    """The fewest instances."""
     max: int
     """The most."""
     per_copy: float
-    """How much of the number one copy handles."""
+    """How much of the number one instance handles."""
     value: float | None
     """The latest number; null if its scheduler has read none yet."""
     read_us: int
@@ -51,7 +51,7 @@ class ScaleState(TypedDict):
 
 
 class ProgressCounts(TypedDict):
-    """A batch's instances, a service's copies, a namespace's actors, or a cron job's kept runs."""
+    """A batch's or a service's instances, a namespace's actors, or a cron job's kept runs."""
 
     wanted: int
     """How many there are to be."""
@@ -128,9 +128,9 @@ class JobRow(JobStanding):
     ends_in_ms: NotRequired[int | None]
     """With `progress`: an estimate of a batch's remaining time, once an instance has ended."""
     restarts: NotRequired[int]
-    """Of a service whose copies have crashed in the last day: how often."""
+    """Of a service whose instances have crashed in the last day: how often."""
     slow_stop: NotRequired[str]
-    """Of a service: tells of a copy that was killed at the end of its `kill_grace`, since the service last changed."""
+    """Of a service: tells of an instance that was killed at the end of its `kill_grace`, since the service last changed."""
     scale: NotRequired[ScaleState]
     """Of a service with a table `scale`."""
     paused: NotRequired[str]

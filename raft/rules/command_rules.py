@@ -173,14 +173,14 @@ def existing_job(state: RegistryState, command: CreateJob) -> FrameworkRecord | 
 
 def job_name_conflict(state: RegistryState, command: CreateJob) -> str | None:
     """Why a new service would share its name in service discovery with another framework's service, or None."""
-    if not command.job.properties.has_copies:
+    if not command.job.properties.has_service_instances:
         return None
     own = existing_job(state, command)
     info = (own or command.admit).info
     services = (
         record
         for record in state.frameworks.values()
-        if not record.removed and record.job and record.job.properties.has_copies
+        if not record.removed and record.job and record.job.properties.has_service_instances
     )
     for service in (service for service in services if _share_names(service.info, info)):
         if service is not own and dns_name(service.info.name) == dns_name(info.name):

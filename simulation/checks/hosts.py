@@ -139,7 +139,7 @@ class EphemeralHostsTakeWhatFits(ClusterInvariant):
 
 class CordonsAreRespected(ClusterInvariant):
     """A master launches no task on a cordoned agent, unless the task borrows a volume there and no drain is forced. It
-    evicts a service's copy only in a forced drain."""
+    evicts a service's instance only in a forced drain."""
 
     name = "cordons-are-respected"
 
@@ -194,7 +194,7 @@ class RestoresEndNoWork(ClusterInvariant):
 
 
 class EveryHostIsLastOut(ClusterInvariant):
-    """A drain neither kills the copy of a service with `every_host`, nor lets its scheduler stop it, while the host has
+    """A drain neither kills the instance of a service with `every_host`, nor lets its scheduler stop it, while the host has
     a task of other work. Services that were updated are not judged."""
 
     name = "every-host-is-last-out"
@@ -214,14 +214,14 @@ class EveryHostIsLastOut(ClusterInvariant):
         if service is None or service.progress is None or service.progress.per_host is None:
             return
 
-        copy = service.tasks.get(message.task_id)
-        if copy is None or copy.killed_by not in ("", DRAIN) or service.progress.version:
-            return  # an operator or an update may stop a copy at any time
+        instance = service.tasks.get(message.task_id)
+        if instance is None or instance.killed_by not in ("", DRAIN) or service.progress.version:
+            return  # an operator or an update may stop an instance at any time
 
-        agent = leader.cluster.agents[copy.agent_id]
+        agent = leader.cluster.agents[instance.agent_id]
         for task in agent.tasks if agent.drain is not None else ():
             if task.is_live and not frameworks[task.framework_id].is_on_every_host:
-                self.fail_later(f"{copy.task_id} is stopped on a draining host where {task.task_id} still runs")
+                self.fail_later(f"{instance.task_id} is stopped on a draining host where {task.task_id} still runs")
 
 
 class ResultsOutliveHosts(ClusterInvariant):

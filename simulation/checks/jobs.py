@@ -188,17 +188,17 @@ class ScalingFollowsSamples(ClusterInvariant):
             return
 
         if len(earlier) >= self._samples[message.framework_id]:
-            self.fail_later(f"{message.framework_id} went to {decision.to_copies} copies without a number")
+            self.fail_later(f"{message.framework_id} went to {decision.to_copies} instances without a number")
 
         since_us = decision.at_us - scaling.down_after_ms * 1_000 * CLOCK_TOLERANCE
         rises = (rise for rise in earlier if rise.at_us > since_us and rise.to_copies > rise.from_copies)
         if decision.to_copies < decision.from_copies and any(decision.to_copies < rise.to_copies for rise in rises):
-            self.fail_later(f"{message.framework_id} went down to {decision.to_copies} copies before its down_after")
+            self.fail_later(f"{message.framework_id} went down to {decision.to_copies} instances before its down_after")
         earlier.append(decision)
 
 
 class EditsReachTasks(ClusterInvariant):
-    """A copy that its service counts as up to date has the templates of the wanted version, also after an edit of them
+    """An instance that its service counts as up to date has the templates of the wanted version, also after an edit of them
     was interrupted or taken back."""
 
     name = "edits-reach-tasks"
@@ -219,7 +219,7 @@ class EditsReachTasks(ClusterInvariant):
 
         state = service.state
         wanted = [template.text for template in state.spec.template]
-        current = [copy.task_id for copy in state.slots() if copy.index not in state.behind]
+        current = [instance.task_id for instance in state.slots() if instance.index not in state.behind]
         workloads = [agent.actor.workload for agent in self.sim.agents if agent.up]
         for run in (workload.run(service_id, task_id) for workload in workloads for task_id in current):
             if run and run.task.command and [template.text for template in run.task.command.templates] != wanted:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.features.jobs.service.copies import Copy
+from mesos_actor.features.jobs.service.instances import Copy
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.service.state import ServiceState, part_of
 from mesos_actor.features.jobs.service.version import MAIN
@@ -16,7 +16,7 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 
 
 class UpdatesMakeNothingWorse(ClusterInvariant):
-    """An update stops no ready copy while one that it has already replaced is unready, sidecars included, and none
+    """An update stops no ready instance while one that it has already replaced is unready, sidecars included, and none
     below the minimum without a replacement.
 
     What a scheduler knew when it decided is read from the wire: it sends its acknowledgements and kills in order.
@@ -58,8 +58,8 @@ class UpdatesMakeNothingWorse(ClusterInvariant):
             self._drained.update(offer.agent_id for offer in message.offers)
         elif isinstance(message, Subscribe | Kill) and (state := self._state_of(host, message.framework_id)):
             if isinstance(message, Subscribe):  # these kills are repeated, not decided
-                alone = (copy for copy in state.watched() if copy.successor and copy.successor.is_alone)
-                self._judged.update((message.framework_id, copy.task_id) for copy in alone)
+                alone = (instance for instance in state.watched() if instance.successor and instance.successor.is_alone)
+                self._judged.update((message.framework_id, instance.task_id) for instance in alone)
                 self._judged.update((message.framework_id, task_id) for task_id in state.leaving)
             elif (key := (message.framework_id, message.task_id)) not in self._judged:
                 self._judged.add(key)
@@ -67,7 +67,7 @@ class UpdatesMakeNothingWorse(ClusterInvariant):
                     self._judge(state, *key)
 
     def _is_up(self, key: TaskKey) -> bool:
-        """While its init step runs, a copy has no update of its main task yet."""
+        """While its init step runs, an instance has no update of its main task yet."""
         parts = self._parts.get(key, {})
         return MAIN in parts and set(parts.values()) == {(True, None)}
 
@@ -95,12 +95,12 @@ class UpdatesMakeNothingWorse(ClusterInvariant):
                 self.fail_later(f"{task_id} is ready and is stopped, although the updated {other.task_id} is not ready")
         left = sum(self._may_serve(framework_id, other) for other in others)
         if is_emptied and left < state.spec.minimum:
-            self.fail_later(f"{task_id} is stopped with {left} ready copies left; the minimum is {state.spec.minimum}")
+            self.fail_later(f"{task_id} is stopped with {left} ready instances left; the minimum is {state.spec.minimum}")
 
-    def _may_serve(self, framework_id: FrameworkId, copy: Copy) -> bool:
+    def _may_serve(self, framework_id: FrameworkId, instance: Copy) -> bool:
         keys = [
             (framework_id, member.task_id)
-            for member in (copy, copy.successor, copy.predecessor)
+            for member in (instance, instance.successor, instance.predecessor)
             if member and member.task_id
         ]
         return any(key not in self._judged and not self._is_down(key) for key in keys)

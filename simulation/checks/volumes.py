@@ -81,7 +81,7 @@ class NoVolumeIsLost(ClusterInvariant):
 
 class VolumesHaveOneOwner(ClusterInvariant):
     """A container gets only volumes of its role or a role above it; an unshared one only if no other holds it;
-    and a service's copy always the same directory, unless that was moved or destroyed, or its agent is gone."""
+    and a service's instance always the same directory, unless that was moved or destroyed, or its agent is gone."""
 
     name = "volumes-have-one-owner"
     looks_at = (LaunchContainer,)
@@ -130,7 +130,7 @@ class VolumesHaveOneOwner(ClusterInvariant):
         is_kept = before in home.volumes and not (home.up and before not in home.actor.resources.record.directories)
         is_moved = any(arrival.copy == directory.version for arrival in machine.arrivals)
         if before != directory and is_kept and not is_moved and not home.host.gone:
-            self.fail(f"a copy gets a new {directory.volume_id} on {machine.name}, and its data is on {home.name}")
+            self.fail(f"an instance gets a new {directory.volume_id} on {machine.name}, and its data is on {home.name}")
 
 
 class BorrowedVolumesAreKept(ClusterInvariant):

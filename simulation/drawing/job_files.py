@@ -89,7 +89,7 @@ FIXED_PORT = 1_050
 LICENCE = "licences"
 ENDLESS_S = 1_000_000
 SERVICE_SIZES = ((1, 1), (1, 1), (2, 1), (1, 2), (2, 2), (0.5, 3), (0.25, 4), (1, 3))
-"""The cpus of a copy, and the number of copies."""
+"""The cpus of an instance, and the number of instances."""
 GPU_WISHES: tuple[File, ...] = ({"gpu_model": "a100"}, {"gpu_mem": "16GiB"}, {"gpu_mem": "24GiB"})
 """See GPUS_BY_RACK in runs/trial.py for what the hosts have."""
 LONG_S = 300
@@ -159,7 +159,7 @@ def _shape(dice: Dice, name: str, seconds: float, status: int = 0) -> File:
         shape["constraints"] = [dice.one_of(*relations, "rack==a", "rack!=a")]
     check = {"command": ["true"], "timeout": "1s", "consecutive_failures": 2}
     if "checks" in dice.features:
-        check["delay"] = dice.aside.choice(("1s", "12s"))  # a copy that is slow to get ready
+        check["delay"] = dice.aside.choice(("1s", "12s"))  # an instance that is slow to get ready
     shape |= dice.some("checks", 0.4, health_check=[check | {"grace": "3s"}], readiness_check=[check])
     if "container" in shape:
         return shape  # its helpers would have to name its network
@@ -289,7 +289,7 @@ def _update(dice: Dice) -> File:
 
 
 def service(dice: Dice, name: str, role: str) -> File:
-    """Draw a service with a fixed number of copies."""
+    """Draw a service with a fixed number of instances."""
     seconds, status = (0.1, 1) if dice.has("failures", 0.15) else (ENDLESS_S, 0)
     file = _shape(dice, name, seconds, status)
     file |= {"role": role, "update": _update(dice)}
@@ -317,7 +317,7 @@ def scaling_service(dice: Dice, name: str, role: str) -> File:
 
 
 def daemon(dice: Dice, name: str, role: str) -> File:
-    """Draw a small service with a copy on every host."""
+    """Draw a small service with an instance on every host."""
     file = {"name": name, "role": role, "command": command(ENDLESS_S), "cpus": dice.one_of(0.1, 0.5), "mem": 32}
     return file | {"every_host": True, "kill_grace": 2}
 

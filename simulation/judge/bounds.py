@@ -147,7 +147,7 @@ def _check_distances(facts: Facts, job: JobTrace) -> Iterator[Breach]:
             other
             for other in working
             if facts.instance_of[other].group == instance.group
-            and other.index != process.index  # a copy may share a host with its replacement
+            and other.index != process.index  # an instance may share a host with its replacement
             and other.command == process.command
             and other.ordered_s > time_s
             and not facts.may_be_given_up(other, time_s)

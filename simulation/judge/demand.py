@@ -229,7 +229,7 @@ def is_placed_alike(file: ServiceFile, other: ServiceFile) -> bool:
 def _sure_of_volume_user(
     facts: Facts, job: JobTrace, file: ServiceFile, running: list[Process], time_s: float
 ) -> Iterator[Request]:
-    """A copy runs where its volumes are, by Exemption.AWAITS_VOLUME."""
+    """An instance runs where its volumes are, by Exemption.AWAITS_VOLUME."""
     if file.every_host or len(running) >= file.fewest or (file.volume and file.mounts):
         return
     if file.mounts:
@@ -237,9 +237,9 @@ def _sure_of_volume_user(
             yield Request(job, file, host=host)
         return
 
-    for index in sorted(set(range(file.fewest)) - {copy.index for copy in running}):
-        earlier = (copy for copy in facts.attempts.get(Instance(job, "", index), ()) if copy.start_s <= time_s)
-        volume = next((volume for copy in earlier for volume in copy.volumes), "")
+    for index in sorted(set(range(file.fewest)) - {instance.index for instance in running}):
+        earlier = (attempt for attempt in facts.attempts.get(Instance(job, "", index), ()) if attempt.start_s <= time_s)
+        volume = next((volume for attempt in earlier for volume in attempt.volumes), "")
         if not volume:
             yield Request(job, file, is_host_unknown=True)
         elif host := host_of_volume(facts, volume, time_s):

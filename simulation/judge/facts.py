@@ -42,7 +42,7 @@ MAX_STEPS = 400
 MAX_VISITS = 1_000_000
 """A long run, or one with many processes, is looked at in longer steps, so that judging takes a bounded time."""
 MAX_SHUTDOWN_DELAY_S = 60
-"""The longest `shutdown_delay`, for which a copy runs on after it was told to stop."""
+"""The longest `shutdown_delay`, for which an instance runs on after it was told to stop."""
 MIN_FAILOVER_S = 600
 """The least time for which the cluster waits for a scheduler that is away."""
 REQUEUE_STATUS = 75
@@ -54,7 +54,7 @@ OF_HOST = (TroubleKind.AWAY, TroubleKind.LOSS, TroubleKind.MESSAGE, TroubleKind.
 
 
 class Instance(NamedTuple):
-    """One instance of a batch, or one copy of a service, for which `group` is empty."""
+    """One instance of a batch, or of a service, for which `group` is empty."""
 
     job: JobTrace
     group: str
@@ -119,7 +119,7 @@ class Facts:
         return self._shapes.get(process)
 
     def of_group(self, job: JobTrace, group: TaskNeeds) -> list[Process]:
-        """The attempts of a group's instances, or of a service's copies."""
+        """The attempts of a group's or a service's instances."""
         return [process for process in self.of_job[job] if self._shapes[process].name == group.name]
 
     def files(self, job: JobTrace, from_s: float, to_s: float) -> list[JobFile]:
@@ -192,7 +192,7 @@ class Facts:
         return any(helper.works_until_s <= until_s and not helper.has_succeeded for helper in helpers)
 
     def is_daemon(self, process: Process) -> bool:
-        """Whether it is a copy of a service with `every_host`."""
+        """Whether it is an instance of a service with `every_host`."""
         shape = self.shape_of(process)
         return isinstance(shape, ServiceFile) and shape.every_host
 
@@ -209,9 +209,9 @@ class Facts:
         preempted = (other for other in present if other.ended_by is EndedBy.PREEMPTION and other.end_s > time_s)
         preempted = (other for other in preempted if not self.has_outlived_order(other, time_s))
         earlier = sum((other.ordered_s, other.index) < (process.ordered_s, process.index) for other in preempted)
-        copies = len(present) - earlier
+        instances = len(present) - earlier
         files = self.service_files(job, from_s, time_s)
-        return any(file.scale is not None and copies > file.firm for file in files)
+        return any(file.scale is not None and instances > file.firm for file in files)
 
     def has_outlived_order(self, process: Process, time_s: float) -> bool:
         """Whether the order to kill the process was lost with a leader: it still works, long after calm returned."""

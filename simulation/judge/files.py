@@ -257,7 +257,7 @@ class ServiceFile(TaskNeeds, kw_only=True, dict=True, eq=False):
 
     @property
     def fewest(self) -> int:
-        """The copies that it wants whatever its load is."""
+        """The instances that it wants whatever its load is."""
         return self.instances if self.scale is None else self.scale.min
 
     @property
@@ -266,12 +266,12 @@ class ServiceFile(TaskNeeds, kw_only=True, dict=True, eq=False):
 
     @property
     def firm(self) -> int:
-        """The copies that never yield to another user's fair share."""
+        """The instances that never yield to another user's fair share."""
         return self.instances if self.scale is None else max(self.scale.min, self.min_instances or 0)
 
     @property
     def minimum(self) -> int:
-        """The ready copies that an update and a drain must both leave, whatever the load and the hosts are."""
+        """The ready instances that an update and a drain must both leave, whatever the load and the hosts are."""
         if self.every_host:
             return 0
         if self.min_instances is not None:
@@ -286,7 +286,7 @@ class ServiceFile(TaskNeeds, kw_only=True, dict=True, eq=False):
 
     @property
     def stops_first(self) -> bool:
-        """Whether an update stops a copy before it starts the replacement."""
+        """Whether an update stops an instance before it starts the replacement."""
         if self.update.order:
             return self.update.order == "stop-first"
         return bool(self.volume or self.fixed_ports or self.at_most_one or self.container)
@@ -297,7 +297,7 @@ class ServiceFile(TaskNeeds, kw_only=True, dict=True, eq=False):
 
     @property
     def volume_disk(self) -> int:
-        """The disk that the volumes of one copy take, as in `amounts`."""
+        """The disk that the volumes of one instance take, as in `amounts`."""
         tables = [self.volume] if isinstance(self.volume, dict) else self.volume or ()
         return sum(milli_of("disk", table["size"], sized=True) for table in tables)
 

@@ -151,8 +151,8 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
         return Exemption.REPLACED
     if process.ended_by is EndedBy.SCHEDULER and _may_have_spoilt_replacement(facts, process):
         return Exemption.REPLACED
-    if process.ended_by is EndedBy.SCHEDULER and _yields_to_returned_copy(facts, process):
-        return Exemption.COPY_HAS_RETURNED
+    if process.ended_by is EndedBy.SCHEDULER and _yields_to_returned_instance(facts, process):
+        return Exemption.INSTANCE_HAS_RETURNED
     if process.ended_by is EndedBy.AGENT and _may_be_removed(facts, process):
         return Exemption.HOST_WAS_REMOVED
     return None
@@ -172,7 +172,7 @@ def _cause_in_drain(facts: Facts, process: Process, later: list[Process]) -> Exe
 def _may_have_spoilt_replacement(facts: Facts, process: Process) -> bool:
     """Whether another host spoilt a launch while the process was given up. The ledger has no line for that launch."""
     if not facts.instance_of[process].group:
-        return False  # a service takes its copy back
+        return False  # a service takes its instance back
 
     for trouble in facts.record.troubles:
         time_s = trouble.start_s
@@ -183,8 +183,8 @@ def _may_have_spoilt_replacement(facts: Facts, process: Process) -> bool:
     return False
 
 
-def _yields_to_returned_copy(facts: Facts, process: Process) -> bool:
-    """Whether a copy was killed before its start could be known, while the copy that it was to replace works on."""
+def _yields_to_returned_instance(facts: Facts, process: Process) -> bool:
+    """Whether an instance was killed before its start could be known, while the instance that it was to replace works on."""
     instance = facts.instance_of[process]
     time_s = min(process.ordered_s, process.signalled_s)
     if instance.group or time_s - process.start_s > IN_FLIGHT_S + facts.away_s(process.host, process.start_s, time_s):
@@ -205,7 +205,7 @@ def _may_be_removed(facts: Facts, process: Process) -> bool:
 
 
 def _must_be_replaced_first(facts: Facts, process: Process) -> bool:
-    """Whether it is a copy that its service may stop for a drain only when a replacement is ready."""
+    """Whether it is an instance that its service may stop for a drain only when a replacement is ready."""
     job = facts.job_of(process)
     if job is None or process.ended_by is not EndedBy.SCHEDULER or not isinstance(job.file, ServiceFile):
         return False
@@ -292,7 +292,7 @@ def _cause_in_service(facts: Facts, job: JobTrace, process: Process) -> Exemptio
 
 
 def _has_lost_its_distance(facts: Facts, job: JobTrace, process: Process, files: list[ServiceFile]) -> bool:
-    """Whether other copies have filled the rack, zone or the like by the time of the kill."""
+    """Whether other instances have filled the rack, zone or the like by the time of the kill."""
     own = facts.hosts[process.host].attributes
     from_s = facts.decided_after_s(process.signalled_s)
     others = [other for other in facts.of_job[job] if other.index != process.index]
@@ -312,7 +312,7 @@ def _may_have_old_address(facts: Facts, job: JobTrace, process: Process) -> bool
     if facts.record.has_other_frameworks or not facts.is_calm(from_s, to_s):
         return True
     for other, file in facts.services:
-        times_s = (time_s for copy in facts.of_job[other] for time_s in (copy.start_s, copy.works_until_s))
+        times_s = (time_s for instance in facts.of_job[other] for time_s in (instance.start_s, instance.works_until_s))
         may_turn_unready = file.readiness_check or file.health_check or other.orders or facts.record.cordons
         if other is not job and (may_turn_unready or any(from_s <= time_s <= to_s for time_s in times_s)):
             return True
@@ -320,19 +320,19 @@ def _may_have_old_address(facts: Facts, job: JobTrace, process: Process) -> bool
 
 
 def _is_scaled_down(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> bool:
-    """Whether the service may have had more copies in between than it wanted."""
+    """Whether the service may have had more instances in between than it wanted."""
     files = facts.service_files(job, from_s, to_s)
-    copies = {process.index for process in facts.of_job[job] if process.start_s <= to_s and process.end_s > from_s}
+    instances = {process.index for process in facts.of_job[job] if process.start_s <= to_s and process.end_s > from_s}
     retirements = [order for order in job.orders if order.verb == "retire" and order.sent_s <= to_s]
     wanted = min(file.fewest for file in files) - len(retirements)
     most = max(file.most for file in facts.service_files(job, 0, NEVER))
     if files[0].every_host or wanted >= most:
         return False
 
-    # An order may take away a copy that runs while another one still waits for room.
+    # An order may take away an instance that runs while another one still waits for room.
     orders = [*retirements, *job.versions[1:]]
     is_recent = any(order.sent_s <= to_s and order.done_s >= from_s - MAX_SHUTDOWN_DELAY_S for order in orders)
-    return len(copies) > wanted or is_recent
+    return len(instances) > wanted or is_recent
 
 
 def _cause_in_update(facts: Facts, job: JobTrace, process: Process, siblings: list[Process]) -> Exemption | None:
@@ -352,7 +352,7 @@ def _cause_in_update(facts: Facts, job: JobTrace, process: Process, siblings: li
     decided_s = facts.decided_after_s(min(process.ordered_s, time_s))
     earlier = (peer for peer in siblings if peer.overlaps(process.start_s, process.start_s))
     if any(not is_serving or peer.ended_by is not EndedBy.SCHEDULER or peer.ordered_s >= decided_s for peer in earlier):
-        return Exemption.FAILED_UPDATE  # it was a replacement, and the copy before it has stayed
+        return Exemption.FAILED_UPDATE  # it was a replacement, and the instance before it has stayed
     return None
 
 
@@ -394,9 +394,9 @@ def _right_of(room: Vacancies, claimant: JobTrace, victim: Process, from_s: floa
     role = claimant.file.role
     yields_to_colleague = claimant.user in facts.record.may_kill or facts.is_elastic(victim, room.time_s)
     is_own = claimant.user == owner.user or (facts.record.has_teams and yields_to_colleague)
-    is_firm_copy = isinstance(owner.file, ServiceFile) and not facts.is_elastic(victim, room.time_s)
+    is_firm_instance = isinstance(owner.file, ServiceFile) and not facts.is_elastic(victim, room.time_s)
     is_preemptible = isinstance(claimant.file, BatchFile) and claimant.file.preemptible
-    if role == owner.file.role and is_own and not (is_firm_copy and is_preemptible):
+    if role == owner.file.role and is_own and not (is_firm_instance and is_preemptible):
         highest = max(file.priority for file in facts.files(claimant, from_s, room.time_s))
         if highest > min(file.priority for file in facts.files(owner, from_s, room.time_s)):
             return Exemption.FOR_PRIORITY
@@ -408,7 +408,7 @@ def _right_of(room: Vacancies, claimant: JobTrace, victim: Process, from_s: floa
 
     if not facts.is_elastic(victim, room.time_s):
         return None
-    if _may_replace_a_copy(facts, claimant, room.time_s):
+    if _may_replace_an_instance(facts, claimant, room.time_s):
         return Exemption.FOR_REPLACEMENT
     is_old = room.time_s - victim.start_s >= facts.record.preemption_min_age_s * CLOCK_TOLERANCE
     if not (is_old or facts.has_wrong_clock()):
@@ -421,19 +421,19 @@ def _right_of(room: Vacancies, claimant: JobTrace, victim: Process, from_s: floa
     return Exemption.FOR_FAIR_SHARE if _may_hold_less(room, claimant, owner, from_s) else None
 
 
-def _may_replace_a_copy(facts: Facts, job: JobTrace, time_s: float) -> bool:
-    """Whether it is a service with a copy that has ended, may be lost, must leave its host, or is to be updated."""
+def _may_replace_an_instance(facts: Facts, job: JobTrace, time_s: float) -> bool:
+    """Whether it is a service with an instance that has ended, may be lost, must leave its host, or is to be updated."""
     if not isinstance(job.file, ServiceFile):
         return False
     if not facts.of_job[job]:
-        return not facts.is_calm(job.submitted_s, time_s)  # a copy that a host has spoilt leaves no line in the ledger
+        return not facts.is_calm(job.submitted_s, time_s)  # an instance that a host has spoilt leaves no line in the ledger
 
     orders = (*job.versions[1:], *(order for order in job.orders if order.verb in UPDATING))
     if any(order.sent_s <= time_s for order in orders) or job.file.names_services:
         return True
-    for copy in facts.of_job[job]:
-        must_move = facts.cordons(copy.host, copy.start_s, time_s) or facts.hosts[copy.host].is_ephemeral
-        if copy.works_until_s <= time_s or must_move or facts.may_be_given_up(copy, time_s):
+    for instance in facts.of_job[job]:
+        must_move = facts.cordons(instance.host, instance.start_s, time_s) or facts.hosts[instance.host].is_ephemeral
+        if instance.works_until_s <= time_s or must_move or facts.may_be_given_up(instance, time_s):
             return True
     return False
 
@@ -564,8 +564,8 @@ def _has_gone_on(facts: Facts, request: Request, from_s: float, to_s: float) -> 
 def _excuse_for_no_start(facts: Facts, request: Request, time_s: float) -> Exemption | None:
     """A task that has its room, and waits there for the address of a service that is down, is not in the ledger."""
     for name in request.shape.awaited_services:
-        copies = (copy for job, _ in facts.services if job.name == name for copy in facts.of_job[job])
-        if not any(copy.start_s <= time_s + ADDRESS_PATIENCE_S and copy.works_until_s > time_s for copy in copies):
+        instances = (instance for job, _ in facts.services if job.name == name for instance in facts.of_job[job])
+        if not any(instance.start_s <= time_s + ADDRESS_PATIENCE_S and instance.works_until_s > time_s for instance in instances):
             return Exemption.AWAITS_ADDRESS
     return Exemption.LAUNCH_IS_REFUSED if _is_first_refusal(facts, request, time_s) else None
 

@@ -70,7 +70,7 @@ class Exemption(enum.Enum):
         "Later jobs may pass the planned job only if they end before that time, or fit beside the planned job.",
     )
     DECLINED_ROOM = "work/queue.md", "A framework that has declined the gathered room waits longer for the next try"
-    ROOM_IS_KEPT = "work/services.md", "A copy that has run **keeps its resources**"
+    ROOM_IS_KEPT = "work/services.md", "An instance that has run **keeps its resources**"
     GOES_BEFORE_REPLACEMENTS = "work/services.md", "Only a role below its guarantee, or a higher priority, goes earlier"
     HAS_MORE = "work/elastic.md", "If fair share does not put you first, that happens when your job is overdue"
     GUARANTEE_IS_KEPT = "operate/quotas.md", "An unused guarantee stays idle"
@@ -78,7 +78,7 @@ class Exemption(enum.Enum):
     CORDON = "operate/maintenance.md", "A **cordon** keeps new tasks off a host."
     SICK_HOST = "operate/health.md", "While the check fails, no new task starts on the host."
     HOST_RESTS = "operate/health.md", "no task starts there until h3 has stayed up twice as long as between its crashes"
-    AWAITS_VOLUME = "work/volumes.md", "A copy always runs on the volume's host, and waits while that host is away"
+    AWAITS_VOLUME = "work/volumes.md", "An instance always runs on the volume's host, and waits while that host is away"
     AWAITS_CHECKPOINT = (
         "work/batches.md",
         "While a host that may have the newest checkpoint is away, the instance waits",
@@ -89,8 +89,8 @@ class Exemption(enum.Enum):
     USER_LIMIT = "operate/quotas.md", "Her further jobs wait, even while the cluster is idle."
     MAXIMUM_TIME = "operate/quotas.md", "A waiting job above a new maximum waits until you `update` it"
     FAILING_HOST = "operate/monitoring.md", "keeps that job away from the host"
-    AWAITS_LOST_COPY = "work/services.md", "With `at_most_one = true`, the copy is replaced only when the host is back"
-    KEEPS_FAILING = "work/services.md", "A copy that has kept failing for ten minutes gives its resources up"
+    AWAITS_LOST_INSTANCE = "work/services.md", "With `at_most_one = true`, the instance is replaced only when the host is back"
+    KEEPS_FAILING = "work/services.md", "An instance that has kept failing for ten minutes gives its resources up"
     NEEDS_LASTING_HOST = "work/services.md", "Such a service uses no [ephemeral host]"
     SUSPECTS_NETWORK = (
         "operate/recovery.md",
@@ -115,7 +115,7 @@ class Exemption(enum.Enum):
     HELPERS_FATE = "work/services.md", "the main task is stopped and has failed"
     PARENT_HAS_ENDED = "work/elastic.md", "Any job can also be cancelled at another's end"
     DRAIN = "operate/maintenance.md", "A **drain** also moves the running ones away."
-    NOT_READY_YET = "operate/maintenance.md", "A copy that is not ready yet serves nobody"
+    NOT_READY_YET = "operate/maintenance.md", "An instance that is not ready yet serves nobody"
     VOLUME_MOVES = "work/volumes.md", "The tasks that use the volume are stopped"
     HOST_IS_STOPPED = "operate/maintenance.md", "Each task gets its own `stop_signal` and `kill_grace`"
     GPU_HAS_GONE = "operate/health.md", "a task whose own card has been missing for a minute is stopped"
@@ -126,25 +126,25 @@ class Exemption(enum.Enum):
         "operate/ephemeral.md",
         "If the host was only cut off, the agent ends the tasks and exits when the network is back.",
     )
-    UNHEALTHY = "work/services.md", "When the **health check** fails, the copy is killed and replaced."
-    UPDATE = "work/services.md", "An old copy stops only when its replacement"
-    STOP_FIRST = "work/services.md", 'if two copies cannot run side by side, set `order = "stop-first"`'
+    UNHEALTHY = "work/services.md", "When the **health check** fails, the instance is killed and replaced."
+    UPDATE = "work/services.md", "An old instance stops only when its replacement"
+    STOP_FIRST = "work/services.md", 'if two instances cannot run side by side, set `order = "stop-first"`'
     FAILED_UPDATE = (
         "work/services.md",
         "If the new version fails, the service returns to the last good version by itself",
     )
-    ADDRESS_HAS_MOVED = "work/configuration.md", "a service restarts copy by copy"
-    SCALED_DOWN = "work/services.md", "Scaling down stops unready copies first"
+    ADDRESS_HAS_MOVED = "work/configuration.md", "a service restarts instance by instance"
+    SCALED_DOWN = "work/services.md", "Scaling down stops unready instances first"
     REPLACED = "operate/recovery.md", "A task is stopped at its host's return only if its replacement was launched"
-    COPY_HAS_RETURNED = "operate/recovery.md", "A replacement that is just starting is then stopped"
-    DISTANCE_IS_TAKEN = "operate/recovery.md", "or if it is a service's copy that would now break a constraint"
+    INSTANCE_HAS_RETURNED = "operate/recovery.md", "A replacement that is just starting is then stopped"
+    DISTANCE_IS_TAKEN = "operate/recovery.md", "or if it is a service's instance that would now break a constraint"
     FOR_GUARANTEE = "operate/quotas.md", "The waiting task is within its role's guarantee but fits nowhere."
     FOR_PRIORITY = "operate/quotas.md", "The victim has a lower priority in the same role"
     FOR_FAIR_SHARE = "work/elastic.md", "A preemptible task is stopped for another role, or another user of its role"
     FOR_REPLACEMENT = "work/services.md", "may take the room of [preemptible work](elastic.md) at once"
     FOR_OWN_JOB = (
         "work/elastic.md",
-        "A service's extra copies are also stopped in this way for the other jobs of the same user.",
+        "A service's extra instances are also stopped in this way for the other jobs of the same user.",
     )
     FOR_OVERDUE = (
         "work/elastic.md",

@@ -1,4 +1,4 @@
-"""What a service's clients saw: which copies were ready when one of them was stopped."""
+"""What a service's clients saw: which instances were ready when one of them was stopped."""
 
 from __future__ import annotations
 
@@ -7,25 +7,25 @@ from mesos_actor.simulation.judge.files import seconds
 from mesos_actor.simulation.judge.record import Process, Span
 
 
-def was_serving(facts: Facts, copy: Process) -> bool:
-    """Whether the copy was ready when its kill was decided, and the cluster certainly knew that."""
-    to_s = min(copy.ordered_s, copy.signalled_s)
+def was_serving(facts: Facts, process: Process) -> bool:
+    """Whether the instance was ready when its kill was decided, and the cluster certainly knew that."""
+    to_s = min(process.ordered_s, process.signalled_s)
     from_s = facts.decided_after_s(to_s)
-    files = facts.service_files(facts.instance_of[copy].job, 0, to_s)
-    if copy.readiness is None and any(file.has_checks for file in files):
+    files = facts.service_files(facts.instance_of[process].job, 0, to_s)
+    if process.readiness is None and any(file.has_checks for file in files):
         return False
 
-    parts = (copy, *facts.helpers.get((copy.job_id, copy.task_id), ()))
+    parts = (process, *facts.helpers.get((process.job_id, process.task_id), ()))
     return all(any(span.start_s <= from_s and to_s < span.end_s for span in ready_spans(part)) for part in parts)
 
 
-def could_take_over(facts: Facts, replacement: Process, copy: Process) -> bool:
-    """Whether the replacement may have been ready for its `healthy_after` when the kill of the copy was decided."""
-    to_s = min(copy.ordered_s, copy.signalled_s)
-    files = facts.service_files(facts.instance_of[copy].job, 0, to_s)
+def could_take_over(facts: Facts, replacement: Process, process: Process) -> bool:
+    """Whether the replacement may have been ready for its `healthy_after` when the kill of the instance was decided."""
+    to_s = min(process.ordered_s, process.signalled_s)
+    files = facts.service_files(facts.instance_of[process].job, 0, to_s)
     healthy_after_s = min(seconds(file.update.healthy_after) for file in files) * CLOCK_TOLERANCE
     spans = ready_spans(replacement)
-    if not facts.calm.on(replacement.host, copy.host).holds(replacement.start_s, to_s):
+    if not facts.calm.on(replacement.host, process.host).holds(replacement.start_s, to_s):
         return any(span.start_s <= to_s for span in spans)  # the news of a later failure may have been held up
 
     recent = (span for span in spans if min(span.end_s, replacement.end_s) >= to_s - IN_FLIGHT_S)

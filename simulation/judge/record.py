@@ -61,7 +61,7 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
     job_id: str
     task_id: str
     index: int
-    """The number of its instance or copy; -1 if its framework gives none."""
+    """The number of its instance; -1 if its framework gives none."""
     host: str
     command: tuple[str, ...]
     amounts: Amounts
@@ -90,7 +90,7 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
 
     @property
     def is_helper(self) -> bool:
-        """Whether it is a sidecar or an init step, which takes room but is no attempt or copy of its own."""
+        """Whether it is a sidecar or an init step, which takes room but is no attempt or instance of its own."""
         return ":" in self.task_id
 
     @property

@@ -19,9 +19,9 @@ JOINING_S = 10
 LEAVING_S = 60
 """An ephemeral host takes no work in its last half minute, and the judge expects none in twice that time."""
 MAX_FAILING_S = 600
-"""For this long, a copy that keeps failing owns its room."""
+"""For this long, an instance that keeps failing owns its room."""
 QUICK_FAILURE_S = 5
-"""Copies that have run for less than this have certainly failed in a row."""
+"""Instances that have run for less than this have certainly failed in a row."""
 MAX_DOUBLINGS = 5
 """A failing host "is tried again after a minute, and then at growing intervals of up to 32 minutes"
 (docs/operate/monitoring.md)."""
@@ -84,12 +84,12 @@ class Vacancies:
         )
 
     def beside_kept_rooms(self, job: JobTrace, since_s: float) -> Vacancies:
-        """The room that is left for this job, if other services' copies that were down since then still hold theirs."""
+        """The room that is left for this job, if other services' instances that were down since then still hold theirs."""
         kept = []
-        for instance, copies in self.facts.attempts.items():
+        for instance, attempts in self.facts.attempts.items():
             if not instance.group and instance.job is not job and self.facts.is_wanted(instance.job, since_s):
-                earlier = [copy for copy in copies if copy.start_s <= self.time_s]
-                is_down = bool(earlier) and not any(copy.overlaps(since_s, self.time_s) for copy in earlier)
+                earlier = [attempt for attempt in attempts if attempt.start_s <= self.time_s]
+                is_down = bool(earlier) and not any(attempt.overlaps(since_s, self.time_s) for attempt in earlier)
                 if is_down and right_to_room(self.facts, earlier, since_s) is Exemption.ROOM_IS_KEPT:
                     kept.append(earlier[-1])
                 kept += _kept_for_rollback(self.facts, earlier, since_s)
@@ -208,7 +208,7 @@ class Vacancies:
         return sum((Counter(host.amounts) for host in hosts), Counter[str]())
 
     def right_before(self, job: JobTrace, service: ServiceFile) -> Exemption | None:
-        """Why the job may take the room that a copy of the service owns, or needs for its replacement."""
+        """Why the job may take the room that an instance of the service owns, or needs for its replacement."""
         role = job.file.role
         priority = max(file.priority for file in self.facts.files(job, 0, self.time_s))
         if role == service.role and priority > service.priority:
@@ -259,34 +259,34 @@ class Vacancies:
         return None
 
 
-def right_to_room(facts: Facts, copies: list[Process], time_s: float) -> Exemption | None:
-    """Whether the last of one index's copies has left its room to the next, or has given that room up. None if the
-    room was taken away, or no next copy is wanted."""
-    last = copies[-1]
+def right_to_room(facts: Facts, attempts: list[Process], time_s: float) -> Exemption | None:
+    """Whether the last of one index's attempts has left its room to the next, or has given that room up. None if the
+    room was taken away, or no next attempt is wanted."""
+    last = attempts[-1]
     job = facts.instance_of[last].job
-    running = {copy.index for copy in facts.of_job[job] if copy.start_s <= time_s < copy.works_until_s}
+    running = {instance.index for instance in facts.of_job[job] if instance.start_s <= time_s < instance.works_until_s}
     files = facts.service_files(job, time_s - JOINING_S, time_s)
     is_missed = any(file.every_host or len(running) < max(file.fewest, file.firm) for file in files)
     if last.ended_by in TAKEN_AWAY or not is_missed:
         return None
 
-    failures = list(takewhile(facts.has_failed, reversed(copies)))
-    is_quick = all(copy.end_s - copy.start_s < QUICK_FAILURE_S for copy in failures[:-1])
+    failures = list(takewhile(facts.has_failed, reversed(attempts)))
+    is_quick = all(attempt.end_s - attempt.start_s < QUICK_FAILURE_S for attempt in failures[:-1])
     if failures and is_quick and last.end_s - failures[-1].end_s > MAX_FAILING_S:
         return Exemption.KEEPS_FAILING
     return Exemption.ROOM_IS_KEPT
 
 
-def _kept_for_rollback(facts: Facts, copies: list[Process], time_s: float) -> list[Process]:
-    """The part of one index's room that its last copy does not use, while a stop-first update may still fail."""
-    if len(copies) < 2:
+def _kept_for_rollback(facts: Facts, attempts: list[Process], time_s: float) -> list[Process]:
+    """The part of one index's room that its last attempt does not use, while a stop-first update may still fail."""
+    if len(attempts) < 2:
         return []
-    last = copies[-1]
-    rest = reduce(or_, (Counter(copy.amounts) for copy in copies)) - Counter(last.amounts)
+    last = attempts[-1]
+    rest = reduce(or_, (Counter(attempt.amounts) for attempt in attempts)) - Counter(last.amounts)
     job = facts.instance_of[last].job
     files = facts.service_files(job, time_s, time_s) if rest else []
 
-    newest_s = max(copy.start_s for copy in facts.of_job[job] if copy.start_s <= max(time_s, last.start_s))
+    newest_s = max(instance.start_s for instance in facts.of_job[job] if instance.start_s <= max(time_s, last.start_s))
     for file in files:
         is_held = file.update.canary or job.ordered_s("pause") <= time_s
         if file.stops_first and (is_held or time_s < newest_s + seconds(file.update.start_within)):

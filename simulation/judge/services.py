@@ -1,5 +1,5 @@
-"""What becomes of services: never two copies under `at_most_one`, no copy too many, restarts slow down. That a
-copy comes back is in waiting.py."""
+"""What becomes of services: never two instances under `at_most_one`, no instance too many, restarts slow down. That an
+instance comes back is in waiting.py."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process
 
 FAILURES_IN_A_ROW = 5
-"""After so many quick failures of a copy, the delay before its restart has certainly grown."""
+"""After so many quick failures of an instance, the delay before its restart has certainly grown."""
 QUICK_S = 1
 
 
 def check_services(facts: Facts) -> Iterator[Breach]:
     """Yield the breaches of all services."""
-    for instance, copies in facts.attempts.items():
+    for instance, attempts in facts.attempts.items():
         if not instance.group:
-            yield from _check_at_most_one(facts, instance, copies)
-            yield from _check_backoff(facts, instance, copies)
+            yield from _check_at_most_one(facts, instance, attempts)
+            yield from _check_backoff(facts, instance, attempts)
 
     for job, _ in facts.services:
         yield from _check_count(facts, job)
 
 
-def _check_at_most_one(facts: Facts, instance: Instance, copies: list[Process]) -> Iterator[Breach]:
+def _check_at_most_one(facts: Facts, instance: Instance, attempts: list[Process]) -> Iterator[Breach]:
     if not all(file.at_most_one for file in facts.service_files(instance.job, 0, NEVER)):
         return
-    for earlier, later in combinations(copies, 2):
+    for earlier, later in combinations(attempts, 2):
         # With `gone`, the operator vouches that the host is off.
         is_vouched = any(cordon.is_removal for cordon in facts.cordons(earlier.host, 0, later.start_s))
         if earlier.end_s > later.start_s and not is_vouched:
@@ -39,12 +39,12 @@ def _check_at_most_one(facts: Facts, instance: Instance, copies: list[Process]) 
             return
 
 
-def _check_backoff(facts: Facts, instance: Instance, copies: list[Process]) -> Iterator[Breach]:
+def _check_backoff(facts: Facts, instance: Instance, attempts: list[Process]) -> Iterator[Breach]:
     job = instance.job
     files = facts.service_files(job, 0, NEVER)
     least_s = min(min(seconds(file.backoff) * 2, seconds(file.backoff_max)) for file in files) / 2
     failures = 0
-    for earlier, later in pairwise(copies):
+    for earlier, later in pairwise(attempts):
         is_quick = earlier.ended_by is EndedBy.ITSELF and earlier.end_s - earlier.start_s < QUICK_S
         is_ordered = any(order.done_s >= earlier.start_s - PATIENCE_S for order in (*job.versions[1:], *job.orders))
         is_undisturbed = not is_ordered and facts.is_calm(earlier.start_s, later.start_s)
@@ -56,22 +56,22 @@ def _check_backoff(facts: Facts, instance: Instance, copies: list[Process]) -> I
 
 
 def _check_count(facts: Facts, job: JobTrace) -> Iterator[Breach]:
-    """No copy stays beside its replacement, or above the number that was asked for."""
+    """No instance stays beside its replacement, or above the number that was asked for."""
     if job.ordered_s("pause", "rollback") < NEVER:
         return
     for _, to_s in facts.steps():
         from_s = to_s - 2 * PATIENCE_S
-        copies = [process for process in facts.of_job[job] if process.start_s <= from_s and process.works_at(to_s)]
-        copies = [copy for copy in copies if not facts.is_written_off(copy, to_s)]
+        instances = [process for process in facts.of_job[job] if process.start_s <= from_s and process.works_at(to_s)]
+        instances = [instance for instance in instances if not facts.is_written_off(instance, to_s)]
         files = facts.service_files(job, from_s, to_s)
-        if any(file.update.canary for file in files) or len(copies) < 2 or not facts.is_calm(from_s, to_s):
+        if any(file.update.canary for file in files) or len(instances) < 2 or not facts.is_calm(from_s, to_s):
             continue
 
-        # A failed update keeps the copies that it was to remove.
+        # A failed update keeps the instances that it was to remove.
         has_rollback = len({file.command for file in facts.service_files(job, 0, to_s)}) > 1
         most = max(file.most for file in (facts.service_files(job, 0, to_s) if has_rollback else files))
         if files[0].every_host:
-            most = len({copy.host for copy in copies})
-        if len(copies) > most:
-            yield Breach(Promise.ALL_COMES_BACK, to_s, f"{job.name} has {len(copies)} copies, and wants {most}")
+            most = len({instance.host for instance in instances})
+        if len(instances) > most:
+            yield Breach(Promise.ALL_COMES_BACK, to_s, f"{job.name} has {len(instances)} instances, and wants {most}")
             return

@@ -121,7 +121,7 @@ class _ShareLedger:
         return owner == user if user.role == other.role else owner.role == user.role
 
     def _is_lasting(self, process: Process) -> bool:
-        """Whether it is an executor, or the copy of a service."""
+        """Whether it is an executor, or the instance of a service."""
         instance = self._facts.instance_of.get(process)
         return not process.task_id or (instance is not None and not instance.group)
 

@@ -13,7 +13,7 @@ from mesos_actor.simulation.judge.readiness import ready_spans, was_serving
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process
 
 SILENCE_S = 3
-"""The cluster relies on no copy whose host has been without power for so long."""
+"""The cluster relies on no instance whose host has been without power for so long."""
 VOLUNTARY = {
     EndedBy.SCHEDULER: (Exemption.UPDATE, Exemption.STOP_FIRST, Exemption.ADDRESS_HAS_MOVED, Exemption.DRAIN),
     EndedBy.MOVE: (Exemption.VOLUME_MOVES,),
@@ -27,9 +27,9 @@ def check_stores(facts: Facts) -> Iterator[Breach]:
     if facts.record.restores:  # a backup has older files and older addresses
         return
 
-    for instance, copies in facts.attempts.items():
+    for instance, attempts in facts.attempts.items():
         if isinstance(instance.job.file, ServiceFile) and instance.job.file.volume:
-            yield from _check_address(facts, instance, copies)
+            yield from _check_address(facts, instance, attempts)
 
     for job, _ in facts.services:
         stopped = [process for process in facts.of_job[job] if process.ended_by in VOLUNTARY]
@@ -37,13 +37,13 @@ def check_stores(facts: Facts) -> Iterator[Breach]:
             yield from _check_minimum(facts, job, process)
 
 
-def _check_address(facts: Facts, instance: Instance, copies: list[Process]) -> Iterator[Breach]:
+def _check_address(facts: Facts, instance: Instance, attempts: list[Process]) -> Iterator[Breach]:
     job = instance.job
     files = facts.service_files(job, 0, NEVER)
     if any(file.ports != files[0].ports for file in files):
         return
 
-    for earlier, later in pairwise(copies):
+    for earlier, later in pairwise(attempts):
         if (earlier.job_id, earlier.volumes) != (later.job_id, later.volumes):
             continue  # the volume was moved, or made anew
         if earlier.ports != later.ports:
@@ -77,15 +77,15 @@ def _check_minimum(facts: Facts, job: JobTrace, process: Process) -> Iterator[Br
         yield Breach(Promise.MINIMUM_HOLDS, time_s, f"{text} of a minimum of {minimum}")
 
 
-def _may_count(facts: Facts, copy: Process, stopped: Process, time_s: float) -> bool:
-    """Whether the cluster may have relied on the copy when it decided to stop another at `time_s`."""
+def _may_count(facts: Facts, instance: Process, stopped: Process, time_s: float) -> bool:
+    """Whether the cluster may have relied on the instance when it decided to stop another at `time_s`."""
     from_s = facts.decided_after_s(time_s)
     if facts.calm.on(stopped.host).holds(time_s - SILENCE_S, time_s):
-        if copy.ended_by is EndedBy.POWER_CUT and copy.end_s < time_s - SILENCE_S:
+        if instance.ended_by is EndedBy.POWER_CUT and instance.end_s < time_s - SILENCE_S:
             return False
-        if copy.ended_by in VOLUNTARY and copy.ordered_s <= time_s and not facts.has_outlived_order(copy, time_s):
+        if instance.ended_by in VOLUNTARY and instance.ordered_s <= time_s and not facts.has_outlived_order(instance, time_s):
             return False
-        if facts.calm.on(copy.host).holds(time_s - IN_FLIGHT_S, time_s):
+        if facts.calm.on(instance.host).holds(time_s - IN_FLIGHT_S, time_s):
             from_s = time_s - IN_FLIGHT_S
 
-    return any(span.start_s <= time_s and min(span.end_s, copy.end_s) >= from_s for span in ready_spans(copy))
+    return any(span.start_s <= time_s and min(span.end_s, instance.end_s) >= from_s for span in ready_spans(instance))

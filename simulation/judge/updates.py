@@ -31,7 +31,7 @@ def check_updates(facts: Facts) -> Iterator[Breach]:
 
 
 def _check_beginning(facts: Facts, job: JobTrace, version: Version) -> Iterator[Breach]:
-    """An `apply` starts its version, if there is room for one copy or room comes free."""
+    """An `apply` starts its version, if there is room for one instance or room comes free."""
     file = version.file
     assert isinstance(file, ServiceFile)
     from_s = version.done_s
@@ -43,7 +43,7 @@ def _check_beginning(facts: Facts, job: JobTrace, version: Version) -> Iterator[
     if file.volume or may_lack_needs(facts, job, file, to_s):
         return
     old = [process for process in facts.of_job[job] if process.works_at(from_s) and process.works_at(to_s)]
-    old = [copy for copy in old if facts.calm.on(copy.host).holds(from_s, to_s)]
+    old = [instance for instance in old if facts.calm.on(instance.host).holds(from_s, to_s)]
     if len(old) < max(1, file.fewest) or facts.record.has_other_frameworks or to_s - from_s < PATIENCE_S:
         return
     starts_s = [process.start_s for process in facts.of_job[job] if process.command == file.command]
@@ -51,7 +51,7 @@ def _check_beginning(facts: Facts, job: JobTrace, version: Version) -> Iterator[
         return
 
     request = Request(job, file, host=host_of_mounts(facts, job, file, to_s))
-    text = f"the update of {job.name} at {version.sent_s:.0f} s started no copy"
+    text = f"the update of {job.name} at {version.sent_s:.0f} s started no instance"
     others = (
         process for process in facts.record.processes if from_s + IN_FLIGHT_S < process.start_s < to_s - IN_FLIGHT_S
     )

@@ -70,12 +70,12 @@ def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, 
         return
 
     room = Vacancies.during(facts, from_s, to_s)
-    owed = [request for request in requests if _debt_of_copy(room, request) or _debt_of_start(room, request, [])]
+    owed = [request for request in requests if _debt_of_instance(room, request) or _debt_of_start(room, request, [])]
     plans = list(_possible_plans(room, from_s)) if owed else []  # they are costly, and can only excuse
     for request in owed:
         others = [plan for plan in plans if (plan.job, plan.group) != (request.job, request.shape.name)]
         left = room.beside_kept_rooms(request.job, from_s)
-        debt = _debt_of_copy(room, request) or _debt_of_start(left, request, others)
+        debt = _debt_of_instance(room, request) or _debt_of_start(left, request, others)
         if debt is not None and excuse_of(room, request) is None:
             yield request, debt
 
@@ -134,15 +134,15 @@ def _excuse_by_plans(room: Vacancies, request: Request, plans: list[_Plan]) -> E
 
 
 def excuse_of(room: Vacancies, request: Request) -> Exemption | None:
-    """Why a service need not replace a copy, wherever there is room."""
+    """Why a service need not replace an instance, wherever there is room."""
     file = request.shape
     if not isinstance(file, ServiceFile):
         return None
     facts = room.facts
-    copies = facts.of_job[request.job]
-    ended = [copy for copy in copies if copy.end_s <= room.time_s or facts.is_written_off(copy, room.time_s)]
+    instances = facts.of_job[request.job]
+    ended = [instance for instance in instances if instance.end_s <= room.time_s or facts.is_written_off(instance, room.time_s)]
     if file.at_most_one and any(facts.is_absent(host, room.time_s) for host in facts.hosts):
-        return Exemption.AWAITS_LOST_COPY
+        return Exemption.AWAITS_LOST_INSTANCE
     lost = {(process.index, process.host) for process in ended if facts.may_be_given_up(process, process.end_s + 1)}
     losses = Counter(index for index, _ in lost)
     if 0 < file.max_agent_losses <= max(losses.values(), default=0):
@@ -172,24 +172,24 @@ def _backoff_s(facts: Facts, request: Request, time_s: float) -> float:
     return min(longest_s, seconds(file.backoff) * 2.0 ** min(failures.total(), 30))
 
 
-def _debt_of_copy(room: Vacancies, request: Request) -> Debt | None:
-    """A copy that has run is owed its place on its host, as long as that host is there."""
+def _debt_of_instance(room: Vacancies, request: Request) -> Debt | None:
+    """An instance that has run is owed its place on its host, as long as that host is there."""
     facts = room.facts
     file = request.shape
     if not isinstance(file, ServiceFile):
         return None
-    copies = [
+    instances = [
         process
         for process in facts.of_job[request.job]
         if process.start_s <= room.time_s and request.host in ("", process.host)
     ]
-    last = max((copy for copy in copies if copy.end_s <= room.time_s), key=lambda process: process.end_s, default=None)
+    last = max((instance for instance in instances if instance.end_s <= room.time_s), key=lambda process: process.end_s, default=None)
     if last is None:
         return None
 
     patience_s = PATIENCE_S + _backoff_s(facts, request, room.time_s)
-    had = sum(copy.overlaps(last.end_s - 0.001, last.end_s - 0.001) for copy in copies)
-    has = sum(copy.end_s > room.time_s for copy in copies)
+    had = sum(instance.overlaps(last.end_s - 0.001, last.end_s - 0.001) for instance in instances)
+    has = sum(instance.end_s > room.time_s for instance in instances)
     is_own_loss = last.ended_by not in TAKEN_AWAY and not facts.cordons(last.host, last.start_s, room.time_s)
     versions = facts.service_files(request.job, last.end_s, room.time_s)
     if not file.every_host and any(version.most <= has for version in versions):
@@ -201,10 +201,10 @@ def _debt_of_copy(room: Vacancies, request: Request) -> Debt | None:
     takers = filter(None, map(facts.job_of, heirs))
     if any(room.without(heirs).right_before(taker, file) for taker in takers):
         return None
-    of_index = [copy for copy in copies if copy.index == last.index]
+    of_index = [instance for instance in instances if instance.index == last.index]
     if right_to_room(facts, of_index, room.time_s) is Exemption.KEEPS_FAILING:
         return None
-    why = f"its copy has run on {last.host}, whose room has gone to others"
+    why = f"its instance has run on {last.host}, whose room has gone to others"
     return Debt(Promise.SERVICES_STAY_UP, why, patience_s)
 
 
@@ -268,7 +268,7 @@ def _is_within_guarantee(room: Vacancies, request: Request, guarantees: Amounts)
 def _debt_beside_elastic_work(room: Vacancies, request: Request, debt: Debt) -> Debt | None:
     """Nothing waits for ever for room that services hold above their minimum."""
     facts = room.facts
-    spare = list(_spare_copies(room, request))
+    spare = list(_spare_instances(room, request))
     is_running = any(facts.job_of(process) is request.job for process in room.processes)
     if not spare or is_running or any(_ends_by_itself(facts, process) for process in room.processes):
         return None
@@ -276,15 +276,15 @@ def _debt_beside_elastic_work(room: Vacancies, request: Request, debt: Debt) -> 
         return None
 
     patience_s = debt.patience_s + facts.record.preemption_min_age_s + facts.record.preemption_max_grace_s
-    if not room.without(copy for copy in spare if _goes_first(room, request.job, copy)).fits(request):
+    if not room.without(instance for instance in spare if _goes_first(room, request.job, instance)).fits(request):
         patience_s += facts.record.overdue_after_s  # by Exemption.HAS_MORE
-    return Debt(debt.promise, "services hold its room with copies above their minimum", patience_s)
+    return Debt(debt.promise, "services hold its room with instances above their minimum", patience_s)
 
 
-def _goes_first(room: Vacancies, job: JobTrace, copy: Process) -> bool:
-    """Whether fair share certainly puts the job before the service of this copy."""
+def _goes_first(room: Vacancies, job: JobTrace, process: Process) -> bool:
+    """Whether fair share certainly puts the job before the service of this instance."""
     facts = room.facts
-    service = facts.instance_of[copy].job
+    service = facts.instance_of[process].job
     if (job.user, job.file.role) == (service.user, service.file.role):
         return True
     if facts.record.has_weights or "/" in job.file.role + service.file.role:
@@ -295,7 +295,7 @@ def _goes_first(room: Vacancies, job: JobTrace, copy: Process) -> bool:
     return own + room.time_s / PAST_USE_S < room.share_of(service, by_user=by_user)
 
 
-def _spare_copies(room: Vacancies, request: Request) -> Iterator[Process]:
+def _spare_instances(room: Vacancies, request: Request) -> Iterator[Process]:
     facts = room.facts
     guaranteed = [quota.role for quota in facts.quotas(room.time_s, room.time_s) if quota.guarantees]
     priority = min(file.priority for file in facts.files(request.job, room.time_s, room.time_s))
@@ -303,18 +303,18 @@ def _spare_copies(room: Vacancies, request: Request) -> Iterator[Process]:
         is_protected = any(is_within(file.role, role) for role in guaranteed)
         outranks = file.role == request.job.file.role and file.priority > priority
         if file.scale is not None and job is not request.job and not is_protected and not outranks:
-            copies = [process for process in facts.of_job[job] if process.works_at(room.time_s)]
-            copies = [copy for copy in copies if not facts.is_written_off(copy, room.time_s)]
-            yield from _beyond_oldest(copies, file.firm)
+            instances = [process for process in facts.of_job[job] if process.works_at(room.time_s)]
+            instances = [instance for instance in instances if not facts.is_written_off(instance, room.time_s)]
+            yield from _beyond_oldest(instances, file.firm)
 
 
-def _beyond_oldest(copies: list[Process], count: int) -> Iterator[Process]:
+def _beyond_oldest(instances: list[Process], count: int) -> Iterator[Process]:
     """Yield the instances that are not among the `count` oldest, in whichever order the leader has heard of starts that
     were close. On one host that order makes no difference, since each instance frees the same room there."""
-    for position, copy in enumerate(copies):
-        older = (other.host == copy.host or other.start_s + TOGETHER_S < copy.start_s for other in copies[:position])
+    for position, instance in enumerate(instances):
+        older = (other.host == instance.host or other.start_s + TOGETHER_S < instance.start_s for other in instances[:position])
         if sum(older) >= count:
-            yield copy
+            yield instance
 
 
 def _fits_on_new_hosts(room: Vacancies, request: Request) -> bool:
@@ -389,7 +389,7 @@ def check_status(facts: Facts) -> Iterator[Breach]:
 
 
 def _is_news(facts: Facts, request: Request, time_s: float) -> bool:
-    """A service that lacks all its copies is a problem. A batch is one if no host could ever take it."""
+    """A service that lacks all its instances is a problem. A batch is one if no host could ever take it."""
     if not isinstance(request.shape, TaskSection):
         return (not request.host or request.shape.uses_volumes) and not request.job.file.parent
     idle = Vacancies(facts, [host for host in facts.record.hosts if host.since_s <= time_s], (), -NEVER)

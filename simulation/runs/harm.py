@@ -15,10 +15,10 @@ from mesos_actor.simulation.world.faults import AnyFault, Isolate
 
 
 class Downtime(NamedTuple):
-    """Of one service, from when its first copy was ready."""
+    """Of one service, from when its first instance was ready."""
 
     down_s: float
-    """No ready copy could be reached."""
+    """No ready instance could be reached."""
     short_s: float
     """Fewer could be reached than its file asks for. This includes `down_s`."""
 
@@ -126,20 +126,20 @@ def _measure_downtime(record: Record, job: JobTrace, faults: Sequence[AnyFault])
     short_s = 0.0
     for from_s, to_s in pairwise([first_s, *within_s, record.end_s]):
         cut_off = {cut.host for cut in cuts if cut.start_s <= from_s < cut.end_s}
-        copies = sum(span.start_s <= from_s < span.end_s and span.host not in cut_off for span in ready)
-        if not copies:
+        instances = sum(span.start_s <= from_s < span.end_s and span.host not in cut_off for span in ready)
+        if not instances:
             down_s += to_s - from_s
-        if copies < max(1, wanted):
+        if instances < max(1, wanted):
             short_s += to_s - from_s
     return Downtime(down_s, short_s)
 
 
-def _ready_spans(copies: Sequence[Process], has_checks: bool) -> Iterator[_HostSpan]:
-    for copy in copies:
-        spans = copy.readiness
+def _ready_spans(instances: Sequence[Process], has_checks: bool) -> Iterator[_HostSpan]:
+    for instance in instances:
+        spans = instance.readiness
         if spans is None:
-            spans = () if has_checks else (Span(copy.start_s),)
-        yield from (_HostSpan(copy.host, span.start_s, min(span.end_s, copy.works_until_s)) for span in spans)
+            spans = () if has_checks else (Span(instance.start_s),)
+        yield from (_HostSpan(instance.host, span.start_s, min(span.end_s, instance.works_until_s)) for span in spans)
 
 
 def _span_of(cut: Isolate) -> _HostSpan:

@@ -66,7 +66,7 @@ def run_of(launch: LaunchContainer) -> Run:
     and `sim-task SECONDS STATUS`, which writes the file `result` and may be followed by `ignores-term`, `idles`,
     `saves` (exits with 0 on SIGTERM), `varies` (by up to half of its time) and `succeeds-from=INDEX`.
 
-    With any other command, a service's copy runs until
+    With any other command, a service's instance runs until
     it is killed, and any other task succeeds at once. An executor runs until it is killed.
 
     A shell line may join commands with `;`, `&&`, `||` and new lines. A line with a loop, a condition or a subshell
@@ -149,8 +149,8 @@ def _run_program(launch: LaunchContainer, words: list[str]) -> Run:
         return Run(duration_us=None, copies_input=True)
     if program == "no-such-program":
         return Run(fails="spawn", text="no such program: 'no-such-program'")
-    is_copy = LAUNCH in launch.command.env and ":" not in launch.env.get(TASK_ID, "")  # a helper's id has a colon
-    return Run(duration_us=None) if is_copy and program != "true" else Run()
+    is_service_instance = LAUNCH in launch.command.env and ":" not in launch.env.get(TASK_ID, "")  # a helper's id has a colon
+    return Run(duration_us=None) if is_service_instance and program != "true" else Run()
 
 
 def _is_spared(launch: LaunchContainer, last_word: str) -> bool:

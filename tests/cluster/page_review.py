@@ -29,9 +29,9 @@ QUESTIONS: dict[str, tuple[tuple[str | tuple[str, str], ...], str]] = {
         ("li:has-text('payments keeps failing') >> text=Show its output",),
         "password authentication failed",
     ),
-    "Why does ranking lack copies?": (("text=/ranking has/",), "comes closest"),
+    "Why does ranking lack instances?": (("text=/ranking has/",), "comes closest"),
     "Who holds the GPUs?": (("nav >> text=Roles", "button:text('GPUs')"), "speech-training\t176"),
-    "What changed a moment ago?": (("nav >> text=Events", ("[type=time]", NOW)), "from 300 to 320 copies"),
+    "What changed a moment ago?": (("nav >> text=Events", ("[type=time]", NOW)), "from 300 to 320 instances"),
     "Which host is broken, and how?": (
         ("text=lab-3 fails every task", ".list [data-row]"),
         "Stale file handle",

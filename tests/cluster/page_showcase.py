@@ -80,7 +80,7 @@ class Showcase:
         self.service("payments", "web/api", 1, 1, command=["sh", "-c", crash], constraints=["hostname==lab-2"])
         self.batch("nightly-etl", "data/etl", instances=2_000, cpus=4, mem=9_000, constraints=EMULATED)
         self.batch("builds", "ci", instances=90, cpus=5, mem=8_000, constraints=["rack=~r0[45]"])
-        self.service("ranking", "ml/serve", 36, 28, constraints=["rack==r01"])  # more copies than the rack can hold
+        self.service("ranking", "ml/serve", 36, 28, constraints=["rack==r01"])  # more instances than the rack can hold
         self.batch(
             "encode",
             "media",

@@ -129,7 +129,7 @@ def try_ingress(hosts: dict[str, Host], traefik: Path) -> None:
     assert set(answers) == {"200"}
 
     hosts["alice"].cli("service", "scale", "web", "0")
-    wait_until(lambda: set(statuses("web.example.com")) == {"503"}, "a service without copies is unavailable")
+    wait_until(lambda: set(statuses("web.example.com")) == {"503"}, "a service without instances is unavailable")
     assert set(statuses("ingress.invalid")) == {"200"}
 
 

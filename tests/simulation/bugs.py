@@ -292,8 +292,8 @@ def any_end_is_taken_for_a_success(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(batch_order, "verdict", lambda dependencies, results: all(results.values()) and "finished")
 
 
-def copies_are_ended_before_their_replacements_start(patch: pytest.MonkeyPatch) -> None:
-    """(As it was.) A service ends a copy, and then launches the new version, whatever its `update.order`."""
+def instances_are_ended_before_their_replacements_start(patch: pytest.MonkeyPatch) -> None:
+    """(As it was.) A service ends an instance, and then launches the new version, whatever its `update.order`."""
     patch.setattr(ServiceState, "replaces_first", lambda self: False)
     patch.setattr(ServiceSpec, "minimum", 0)
 

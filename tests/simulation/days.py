@@ -65,7 +65,7 @@ def everybody_is_restarted() -> None:
 
 
 def a_service_gets_a_broken_version() -> None:
-    """Three copies run when a definition is applied whose command fails at once, and then one that is well."""
+    """Three instances run when a definition is applied whose command fails at once, and then one that is well."""
     sim = cluster(agents=2)
     second_us = 1_000_000
     file = {"name": "web", "command": ["sleep", "100000"], "instances": 3, "cpus": 0.5, "mem": 32}

@@ -1,12 +1,12 @@
 """The `endpoints` query: the addresses of a service's ready tasks, derived from the master's tables.
 
 A service is named by `NAME` (a built-in service), by `TASK.FRAMEWORK` (the tasks of that name in any other framework,
-as in Mesos-DNS), or by a framework id. A name may be followed by `.ROLE`. `N.NAME` is one copy of a
-service, and `all.NAME` every copy; both list copies that are not ready yet. The first row has the kind `service`, the
+as in Mesos-DNS), or by a framework id. A name may be followed by `.ROLE`. `N.NAME` is one instance of a
+service, and `all.NAME` every instance; both list instances that are not ready yet. The first row has the kind `service`, the
 others `endpoint`. An unknown service has no rows. If the leader changes between two pages, the list starts again with a
 `service` row.
 
-For a service with volumes, those two names answer from the copies' stable identities, whether the copies run or not.
+For a service with volumes, those two names answer from the instances' stable identities, whether the instances run or not.
 
 A leader that has lost nearly all agents at once is more likely cut off than they are dead, so it still lists their
 tasks, until their replacements are ready. That does not hold for agents that were expected to leave.
@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 from mesos_actor.actors.endpoint_list import addresses_of
 from mesos_actor.actors.master_parts.access.visibility import Viewer
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
-from mesos_actor.actors.master_parts.state.disruption_budget import copy_of, is_ready
+from mesos_actor.actors.master_parts.state.disruption_budget import instance_index_of, is_ready
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.state.framework_index import ending_of
 from mesos_actor.actors.task_ports import listed_ports
@@ -77,22 +77,22 @@ def candidates(
         for task in chain(framework.tasks.values(), framework.unreachable.values() if lost else ())
         if task.number > last
     ]
-    # While a copy is replaced, its name stays with the task that is ready.
-    of_copies = (framework for framework, name in sources if (name or lost) and _is_service(framework))
+    # While an instance is replaced, its name stays with the task that is ready.
+    of_instances = (framework for framework, name in sources if (name or lost) and _is_service(framework))
     ready = {
-        copy_of(task.task_id) for framework in of_copies for task in framework.tasks.values() if is_ready(cluster, task)
+        instance_index_of(task.task_id) for framework in of_instances for task in framework.tasks.values() if is_ready(cluster, task)
     }
     for task, name in sorted(tasks, key=lambda pair: pair[0].number):
         if task.agent_id in lost:
-            listed = _was_ready(task) and copy_of(task.task_id) not in ready
+            listed = _was_ready(task) and instance_index_of(task.task_id) not in ready
         else:
             listed = is_ready(cluster, task)
         if not name:
             listed = listed and not is_sidecar(task.task_id)
         elif _is_service(cluster.frameworks[task.framework_id]):
-            copy = copy_of(task.task_id)
-            is_wanted = name == ALL or copy not in ready
-            listed = bool(copy) and name in (ALL, copy) and (listed or (is_wanted and _is_starting(cluster, task)))
+            instance = instance_index_of(task.task_id)
+            is_wanted = name == ALL or instance not in ready
+            listed = bool(instance) and name in (ALL, instance) and (listed or (is_wanted and _is_starting(cluster, task)))
         else:
             listed = listed and dns_name(_name_of(task)) == name
         yield f"{term}.{task.number}", partial(_endpoint_row, cluster, task) if listed else None, 1
@@ -110,7 +110,7 @@ def _service_row(cluster: ClusterState, source: Source, lost: Iterable[AgentId])
 
 
 def _resting_addresses(cluster: ClusterState, framework: FrameworkEntry) -> Iterator[str]:
-    """Yield each `HOST:PORT` at which a copy is expected back while it is not ready."""
+    """Yield each `HOST:PORT` at which an instance is expected back while it is not ready."""
     if not _is_registered(framework):
         return
     if framework.identities is not None:
@@ -118,9 +118,9 @@ def _resting_addresses(cluster: ClusterState, framework: FrameworkEntry) -> Iter
             yield from addresses_of(host_of_identity(cluster, identity), (port.number for port in identity.ports))
         return
 
-    ready = {copy_of(task.task_id) for task in framework.tasks.values() if is_ready(cluster, task)}
+    ready = {instance_index_of(task.task_id) for task in framework.tasks.values() if is_ready(cluster, task)}
     for task in framework.tasks.values():
-        if task.is_live and not is_sidecar(task.task_id) and copy_of(task.task_id) not in ready:
+        if task.is_live and not is_sidecar(task.task_id) and instance_index_of(task.task_id) not in ready:
             ports = listed_ports(task.summary.discovery, task.resources)
             yield from addresses_of(
                 host_of(cluster.agents[task.agent_id].info.address), (port.number for port in ports)
@@ -142,7 +142,7 @@ def _has_identities(source: Source) -> bool:
 def _identity_candidates(
     cluster: ClusterState, source: Source, term: int, after: tuple[int, int]
 ) -> Iterator[Candidate]:
-    """Like `candidates`, with the copies' numbers as cursors. A part of `all` is never listed: a member that knows
+    """Like `candidates`, with the instances' numbers as cursors. A part of `all` is never listed: a member that knows
     only some of its peers would found a store of its own."""
     framework, name = source
     declared = framework.identities
@@ -155,8 +155,8 @@ def _identity_candidates(
 
     identities = {identity.index: identity for identity in declared.members}
     for task in framework.tasks.values():  # a launch at a new address comes just before that address is declared
-        if copy_of(task.task_id).isdecimal() and _is_starting(cluster, task):
-            index = int(copy_of(task.task_id))
+        if instance_index_of(task.task_id).isdecimal() and _is_starting(cluster, task):
+            index = int(instance_index_of(task.task_id))
             ports = listed_ports(task.summary.discovery, task.resources)
             identities[index] = Identity(index, task.agent_id, ports=tuple(ports))
     for index in sorted(identities):
@@ -165,7 +165,7 @@ def _identity_candidates(
 
 
 def host_of_identity(cluster: ClusterState, identity: Identity) -> str:
-    """Return the IP address or the name under which the copy's host is reached."""
+    """Return the IP address or the name under which the instance's host is reached."""
     agent = cluster.any_agent(identity.agent_id)
     return identity.host if agent is None else host_of(agent.info.address)
 
@@ -189,7 +189,7 @@ def _port_rows(ports: Iterable[NamedPort]) -> list[JsonObject]:
 
 
 def _is_service(framework: FrameworkEntry) -> bool:
-    return claimed_properties(framework.info.labels).has_copies
+    return claimed_properties(framework.info.labels).has_service_instances
 
 
 def _is_starting(cluster: ClusterState, task: TaskEntry) -> bool:
@@ -279,14 +279,14 @@ def _named(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
     ids = chain.from_iterable(map(cluster.framework_index.named, names))
     frameworks = filter(None, map(cluster.frameworks.get, ids)) if viewer.sees_all else viewer.frameworks()
     found: list[Source] = []
-    copy, _, rest = wanted.partition(".")
+    instance, _, rest = wanted.partition(".")
     for framework in frameworks:
         name = dns_name(framework.info.name)
         if _is_service(framework):
             if name == wanted:
                 found.append((framework, ""))
-            if name == rest and (copy == ALL or copy.isdecimal()):
-                found.append((framework, copy))
+            if name == rest and (instance == ALL or instance.isdecimal()):
+                found.append((framework, instance))
         elif wanted.endswith(f".{name}"):
             found.append((framework, wanted.removesuffix(f".{name}")))
     return found
@@ -328,7 +328,7 @@ def _qualified(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Sourc
 
 
 def _is_registered(framework: FrameworkEntry) -> bool:
-    return framework.job is not None and framework.job.properties.has_copies
+    return framework.job is not None and framework.job.properties.has_service_instances
 
 
 def _name_of(task: TaskEntry) -> str:
@@ -339,11 +339,11 @@ def _name_of(task: TaskEntry) -> str:
 
 def _endpoint_row(cluster: ClusterState, task: TaskEntry) -> JsonObject:
     agent = (cluster.agents.get(task.agent_id) or cluster.inactive_agents[task.agent_id]).info
-    copy = copy_of(task.task_id) if task.framework_id in cluster.services else ""
+    instance = instance_index_of(task.task_id) if task.framework_id in cluster.services else ""
     return {
         "kind": "endpoint",
         "task_id": task.task_id,
-        "index": int(copy) if copy.isdecimal() else None,
+        "index": int(instance) if instance.isdecimal() else None,
         "framework_id": task.framework_id,
         "agent_id": task.agent_id,
         "hostname": agent.hostname,

@@ -12,14 +12,14 @@ from mesos_actor.protocol.validation.mounts import NO_VOLUME_REMEDY
 
 
 def of_image_volumes(service: FrameworkEntry) -> Iterator[Problem]:
-    """Yield a problem if an image's VOLUME has no volume. A service's copies are alike, so a few stand for all."""
+    """Yield a problem if an image's VOLUME has no volume. A service's instances are alike, so a few stand for all."""
     for task in islice(service.tasks.values(), MAX_NAMED):
         for time_us, _, reason, message in task.history:
             if reason == Notice.NO_VOLUME and task.state is TaskState.RUNNING:
                 yield Problem(
                     kind="service-no-volume",
                     severity="warning",
-                    title=f"{service.info.name} loses data whenever a copy restarts",
+                    title=f"{service.info.name} loses data whenever an instance restarts",
                     text=sentence(quoted(message)),
                     remedy=sentence(NO_VOLUME_REMEDY),
                     since_us=time_us,

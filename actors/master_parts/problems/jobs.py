@@ -108,7 +108,7 @@ def _of_broken_minimum(service: FrameworkEntry) -> Problem:
 
 
 def _waits_its_turn(view: View, finder: ObstacleFinder, service: FrameworkEntry, progress: Progress) -> bool:
-    """Whether the service is up and has lost no copy, and its further copies start once other work has ended."""
+    """Whether the service is up and has lost no instance, and its further instances start once other work has ended."""
     if not (progress.only_adds and progress.ready and service.demands):
         return False
     if progress.outdated:  # a replacement goes before the queue, so an update that waits is stuck
@@ -116,11 +116,11 @@ def _waits_its_turn(view: View, finder: ObstacleFinder, service: FrameworkEntry,
     if service.completed and service.completed[-1].state is TaskState.DROPPED:
         return False
 
-    # No wait helps a service whose own copies would exceed the quota or the hosts.
+    # No wait helps a service whose own instances would exceed the quota or the hosts.
     for demand in service.demands[:MAX_DEMANDS]:
-        all_copies = replace(Needs.of(demand), together=progress.running + max(1, demand.count - demand.spare))
+        all_instances = replace(Needs.of(demand), together=progress.running + max(1, demand.count - demand.spare))
         is_pinned = any(text.startswith("agent==") for text in demand.constraints)  # the others may run elsewhere
-        if limit_obstacle(view.cluster.quotas, all_copies) or (not is_pinned and finder.obstacle(all_copies)):
+        if limit_obstacle(view.cluster.quotas, all_instances) or (not is_pinned and finder.obstacle(all_instances)):
             return False
     return not view.forecasts.is_hopeless(service.framework_id, view.now_us)
 
@@ -167,7 +167,7 @@ def of_failed_launches(framework: FrameworkEntry, now_us: int) -> Iterator[Probl
 
 
 def of_loopback(framework: FrameworkEntry) -> Iterator[Problem]:
-    """Yield a problem if a service's listed addresses refuse. Its copies are alike, so a few stand for all."""
+    """Yield a problem if a service's listed addresses refuse. Its instances are alike, so a few stand for all."""
     for task in islice(framework.tasks.values(), MAX_NAMED):
         for time_us, _, reason, message in task.history:
             if reason == Notice.ONLY_LOOPBACK and task.state is TaskState.RUNNING:
@@ -194,7 +194,7 @@ def _obstacle(finder: ObstacleFinder, framework: FrameworkEntry) -> Obstacle | N
         )
 
     written = {text for pending in (framework.progress or Progress()).pending for text in pending.constraints}
-    is_service = framework.job is not None and framework.job.properties.has_copies
+    is_service = framework.job is not None and framework.job.properties.has_service_instances
     for demand in framework.demands[:MAX_DEMANDS]:
         if demand.count > demand.spare and demand.role not in framework.suppressed and not demand.shape.revocable():
             of_volume = is_service and bool(framework.faults_since_us) and not written.issuperset(demand.constraints)
@@ -247,13 +247,13 @@ def _of_fault(
     name = framework.info.name
     framework_id = framework.framework_id
     required = progress.wanted - progress.excused
-    if progress.scaling is not None:  # the copies above its minimum take only what room there is
+    if progress.scaling is not None:  # the instances above its minimum take only what room there is
         required = min(required, max(1, progress.scaling.min_copies))
 
     severity: Severity = "critical" if progress.ready < required else "warning"
     unit = (framework.job.properties if framework.job else PLAIN_FRAMEWORK).unit
     ready = f"{name} has {progress.ready:,} of {counted(progress.wanted, *unit)} ready"
-    copies = counted(fault.count, *unit)
+    instances = counted(fault.count, *unit)
     logs = command("logs", "--stderr", fault.task_id, *(() if is_name_unique else ("--job", _number(framework))))
     why = command("why", name if is_name_unique else _number(framework))
     kind = f"{'job' if framework.job is None else framework.job.kind}-{fault.kind}"
@@ -264,7 +264,7 @@ def _of_fault(
         case "unplaced":
             who = f"The update of {name}" if progress.outdated else name
             title = ready if severity == "critical" else f"{who} waits for room"
-            text, remedy = _explain_unplaced(view, framework, progress, copies)
+            text, remedy = _explain_unplaced(view, framework, progress, instances)
             line = why
         case "failing" if refusal := _refusal(framework, fault.task_id):
             title = f"{name} cannot start"
@@ -277,11 +277,11 @@ def _of_fault(
             remedy = "Read the output of the last attempt. The cluster tries again automatically."
             line = logs
         case "crashing":
-            severity = "warning"  # its copies come back
+            severity = "warning"  # its instances come back
             title = f"{name} keeps crashing"
-            restarts = f"Its copies were restarted {counted(progress.restarts, 'time')} in the last day."
+            restarts = f"Its instances were restarted {counted(progress.restarts, 'time')} in the last day."
             text = f"{restarts} {_last_end(framework, fault.task_id)}".strip()
-            remedy = "Read the output of the copy that crashed last, and apply a corrected version."
+            remedy = "Read the output of the instance that crashed last, and apply a corrected version."
             line = logs
         case "unready":
             cause = _failed_check(framework, fault.task_id) or fault.text
@@ -307,12 +307,12 @@ def _of_fault(
         case "update-stopped" | "rolled-back":
             return _of_update(problem, name, progress, fault, severity, why)
         case "stranded":
-            title = f"{name} has {copies} on a draining host with nowhere to go"
+            title = f"{name} has {instances} on a draining host with nowhere to go"
             text = f"{fault.task_id} runs until the drain's deadline, and longer if min_instances needs it."
             remedy = "Make room on another host, or uncordon the draining host. For a volume: mesos-actor volume move"
             if fault.text:
                 text = sentence(f"The drain waits: {fault.text}")
-                remedy = "Bring the other copies back, make room on another host, or repeat the drain with --force."
+                remedy = "Bring the other instances back, make room on another host, or repeat the drain with --force."
             line = why
         case _:
             return _of_warning(problem, name, progress, fault, why)
@@ -336,12 +336,12 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
             line = why
         case "held-back":
             title = f"The update of {name} waits"
-            text = sentence(f"No copy is stopped yet: {fault.text}")
+            text = sentence(f"No instance is stopped yet: {fault.text}")
             remedy = "The update goes on by itself when that has changed."
             line = command("show", name)
         case "not-scaling":
             title = f"{name} cannot read the number by which it scales"
-            text = sentence(f"The service keeps {counted(progress.wanted, 'copy', 'copies')}: {fault.text}")
+            text = sentence(f"The service keeps {counted(progress.wanted, 'instance', 'instances')}: {fault.text}")
             remedy = "Correct the source of the number, or the table `scale` in the service's file."
             line = command("show", name)
         case _:
@@ -352,9 +352,9 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
     return problem(severity="warning", title=title, text=text, remedy=remedy, command=line)
 
 
-def _explain_unplaced(view: View, framework: FrameworkEntry, progress: Progress, copies: str) -> tuple[str, str]:
+def _explain_unplaced(view: View, framework: FrameworkEntry, progress: Progress, instances: str) -> tuple[str, str]:
     """Return the text and the remedy."""
-    text = f"No host takes {copies} of {_needs(progress)}."
+    text = f"No host takes {instances} of {_needs(progress)}."
     if framework.completed and framework.completed[-1].state is TaskState.DROPPED:
         return f"{text} {_last_end(framework, framework.completed[-1].task_id)}", "Correct that."
 

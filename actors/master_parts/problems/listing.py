@@ -22,7 +22,7 @@ from mesos_actor.actors.master_parts.problems.members import of_expired_users, o
 from mesos_actor.actors.master_parts.problems.memory_share import memory_share_rows
 from mesos_actor.actors.master_parts.problems.obstacles import ObstacleFinder, fit_rows
 from mesos_actor.actors.master_parts.problems.problem import Problem, command
-from mesos_actor.actors.master_parts.problems.restores import of_awaited_hosts, of_held_jobs, of_newer_copies, of_orphan
+from mesos_actor.actors.master_parts.problems.restores import of_awaited_hosts, of_held_jobs, of_newer_instances, of_orphan
 from mesos_actor.actors.master_parts.problems.slow_starts import of_slow_starts
 from mesos_actor.actors.master_parts.problems.suspects import of_suspects
 from mesos_actor.actors.master_parts.problems.upgrades import of_upgrade
@@ -67,7 +67,7 @@ def problems(view: View) -> list[Problem]:
     if view.supply is not None:
         found += view.supply.problems(view.now_us)
     live = view.viewer.frameworks()
-    found += of_newer_copies(view.cluster, live)
+    found += of_newer_instances(view.cluster, live)
     names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))
     found += (of_ignored_label(framework) for framework in live if framework.label_error)
     finder = ObstacleFinder(view)
@@ -82,7 +82,7 @@ def problems(view: View) -> list[Problem]:
             found += of_framework(view, finder, framework, names[framework.info.name] == 1)
         if framework.job is None and KIND_LABEL not in framework.info.labels:
             found += of_failed_launches(framework, view.now_us)
-        if framework.job is not None and framework.job.properties.has_copies:
+        if framework.job is not None and framework.job.properties.has_service_instances:
             found += of_loopback(framework)
             found += of_image_volumes(framework)
     if finder.is_cut_short:

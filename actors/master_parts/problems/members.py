@@ -85,10 +85,10 @@ def of_lost_role(framework: FrameworkEntry) -> Problem:
         line = command(job.kind, "apply", "FILE")
 
     progress = framework.progress
-    lacks_copies = bool(job and job.properties.has_copies and progress and progress.ready < progress.wanted)
+    lacks_instances = bool(job and job.properties.has_service_instances and progress and progress.ready < progress.wanted)
     return Problem(
         kind="owner-left",
-        severity="critical" if lacks_copies else "warning",
+        severity="critical" if lacks_instances else "warning",
         title=f"{info.name} can start no more tasks",
         text=f"Its owner {info.principal} may no longer use the role '{info.roles[0]}'.",
         remedy=remedy,

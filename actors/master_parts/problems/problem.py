@@ -32,7 +32,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     since_us: int = 0
     """When it began, as far as this leader knows; 0: unknown."""
     count: int = 1
-    """How many agents or copies it concerns."""
+    """How many agents or instances it concerns."""
     agent_id: str = ""
     """The agent that it concerns, or the first of several."""
     framework_id: str = ""
@@ -64,7 +64,7 @@ def named(names: Sequence[str], most: int = MAX_NAMED) -> str:
 
 
 def counted(count: int, singular: str, many: str = "") -> str:
-    """`1 copy`, `2 copies`. `many` defaults to `one` with an s."""
+    """`1 instance`, `2 instances`. `many` defaults to `one` with an s."""
     return f"{count:,} {singular if count == 1 else many or singular + 's'}"
 
 

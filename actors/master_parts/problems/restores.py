@@ -86,13 +86,13 @@ def of_orphan(orphan: FrameworkEntry) -> Problem:
     )
 
 
-def of_newer_copies(cluster: ClusterState, frameworks: Iterable[FrameworkEntry]) -> Iterator[Problem]:
-    """Yield a problem for each service with copies that began between the backup and the restore."""
+def of_newer_instances(cluster: ClusterState, frameworks: Iterable[FrameworkEntry]) -> Iterator[Problem]:
+    """Yield a problem for each service with instances that began between the backup and the restore."""
     if not cluster.restore.backup_us:
         return
 
     for service in frameworks:
-        tasks = service.tasks.values() if service.job and service.job.properties.has_copies else ()
+        tasks = service.tasks.values() if service.job and service.job.properties.has_service_instances else ()
         newer = [
             task.task_id for task in tasks if cluster.restore.backup_us < task.launched_us < cluster.restore.founded_us
         ]
@@ -100,8 +100,8 @@ def of_newer_copies(cluster: ClusterState, frameworks: Iterable[FrameworkEntry])
             yield Problem(
                 kind="copies-newer-than-backup",
                 severity="warning",
-                title=f"{service.info.name} has copies that are newer than the restored backup",
-                text="The copies keep running, but a replacement would get the definition in the backup: "
+                title=f"{service.info.name} has instances that are newer than the restored backup",
+                text="The instances keep running, but a replacement would get the definition in the backup: "
                 f"{named(newer)}.",
                 remedy="Apply the service's latest file. If that changes nothing, restart the service.",
                 command=command("why", str(id_number(service.framework_id))),

@@ -5,7 +5,7 @@
    shares, so no step can be undone by another. (Kueue: LessThanInitialShare) A service also yields so to its own user.
 2. Past use does not count for that, since it would turn the comparison around with time alone. But it does count in the
    order of offers. So elastic work passes its turn to those who could take the room back.
-3. Elastic work yields to the replacement of a service's copy, whatever the shares.
+3. Elastic work yields to the replacement of a service's instance, whatever the shares.
 4. Rule 1 never helps a task or gang that is larger than its user's share, and a service never ends. So such a job is
    **rescued**: a service yields room for one task or gang if the user runs no batch, and fair share puts the user
    first. Any elastic work does so for an overdue job. If the rescued job is elastic itself, that room is its

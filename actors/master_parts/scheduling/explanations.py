@@ -58,9 +58,9 @@ def _cause_of(result: Fit, request: Request, host: Host, job: QueueEntry) -> _Ca
     text = describe_misfit(result, request, host.spec)
     closed = host.closed_ports(job.preferences.port_owner)
     if any(first <= result.port <= last for first, last in closed):
-        text = f"port {result.port} is kept for another service there: for a copy with a volume, or for its clients"
+        text = f"port {result.port} is kept for another service there: for an instance with a volume, or for its clients"
     elif closed and result.reason is Misfit.TOO_FEW_PORTS:
-        text += "; some are kept for other services: for copies with volumes, or for their clients"
+        text += "; some are kept for other services: for instances with volumes, or for their clients"
     return _Cause(_REASON_OF[result.reason], text)
 
 

@@ -22,7 +22,7 @@ class Occupant(msgspec.Struct, eq=False):
 
     job: QueueEntry
     kind: Literal["task", "executor", "offer", "kept", "claim"]
-    """A task includes its sidecars. `kept` is the room of a service's copy that is down (kept_rooms.py).
+    """A task includes its sidecars. `kept` is the room of a service's instance that is down (kept_rooms.py).
     `claim` is the room for which a job has preempted; only a timeline has those, and no quota counts them."""
     resources: Resources
     load: Load
@@ -34,7 +34,7 @@ class Occupant(msgspec.Struct, eq=False):
     is_ending: bool = False
     """Whether somebody has asked for it to be killed."""
     is_preempted: bool = False
-    """Whether the cluster is taking its room away, or it is a stopping copy of a scaling service. It ends soon."""
+    """Whether the cluster is taking its room away, or it is a stopping instance of a scaling service. It ends soon."""
     is_victim: bool = False
     """Whether a preemption has asked for it to be killed."""
     number: int = 0
@@ -47,10 +47,10 @@ class Cost(enum.IntEnum):
     """What the end of a victim costs its owner. A preemption takes a dearer one only if the cheaper are not enough."""
 
     BATCH = enum.auto()
-    """Anything but the room of a service's copy."""
-    SPARE_COPY = enum.auto()
-    NEEDED_COPY = enum.auto()
-    """Without this copy, its service is below its minimum."""
+    """Anything but the room of a service's instance."""
+    SPARE_INSTANCE = enum.auto()
+    NEEDED_INSTANCE = enum.auto()
+    """Without this instance, its service is below its minimum."""
 
 
 class VictimCosts:
@@ -58,8 +58,8 @@ class VictimCosts:
 
     def of(self, occupant: Occupant) -> Cost:
         """Return the cost of this victim, after those that the plan has taken."""
-        is_copy = occupant.job.preferences.is_service and occupant.kind != "offer" and not occupant.is_ending
-        return Cost.SPARE_COPY if is_copy else Cost.BATCH
+        is_service_instance = occupant.job.preferences.is_service and occupant.kind != "offer" and not occupant.is_ending
+        return Cost.SPARE_INSTANCE if is_service_instance else Cost.BATCH
 
     def mark(self, occupant: Occupant, *, is_taken: bool) -> None:
         """Count a victim as stopped, or as running again."""

@@ -1,12 +1,12 @@
-"""Keeps the room of a service's copy while that copy is down.
+"""Keeps the room of a service's instance while that instance is down.
 
-The room stays allocated to the service, as if the copy still ran. So it counts in the service's share and quota, and
-offers need no rule for it. A room is never more than its copy has had, so it needs no check against the quotas. If part
+The room stays allocated to the service, as if the instance still ran. So it counts in the service's share and quota, and
+offers need no rule for it. A room is never more than its instance has had, so it needs no check against the quotas. If part
 of the room is not free, as after a reboot with fewer resources, the rest is taken as soon as it becomes free. When the
-copy is due to start, its room is opened for one search of the service alone (offers/run.py).
+instance is due to start, its room is opened for one search of the service alone (offers/run.py).
 
-The service's scheduler says which rooms to keep, and the master adds those of copies whose end the scheduler has not
-heard of yet (sharing/ended_copies.py).
+The service's scheduler says which rooms to keep, and the master adds those of instances whose end the scheduler has not
+heard of yet (sharing/ended_instances.py).
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ from mesos_actor.protocol.resources.details import REVOCABLE
 from mesos_actor.protocol.resources.ranges import Ranges
 
 MAX_UNUSED_US = 600 * 1_000_000
-"""A room is given up if its copy is due for this long, and does not start although the host takes tasks."""
+"""A room is given up if its instance is due for this long, and does not start although the host takes tasks."""
 
 
 class Keeping(msgspec.Struct, eq=False):
     """The rooms that are kept for one job on one host."""
 
     waiting: Resources = NOTHING
-    """The rooms of the copies that are in their back-off."""
+    """The rooms of the instances that are in their back-off."""
     due: Resources = NOTHING
-    """The rooms of the copies that may start."""
+    """The rooms of the instances that may start."""
     held: Resources = NOTHING
     """What is allocated for those rooms."""
     due_since_us: int = 0
@@ -189,7 +189,7 @@ class KeptRooms:
             self.release(job, agent_id)
 
     def open_due(self, job: QueueEntry, now_us: int, *, are_limits_final: bool) -> list[Host]:
-        """Free the rooms of the job's copies that may start, until the next `fill`. Returns their hosts.
+        """Free the rooms of the job's instances that may start, until the next `fill`. Returns their hosts.
 
         Limits are not final while a new leader waits for the agents' reports.
         """
@@ -202,7 +202,7 @@ class KeptRooms:
             if host.active:
                 keeping.due_since_us = keeping.due_since_us or now_us
                 keeping.is_given_up = now_us - keeping.due_since_us >= MAX_UNUSED_US
-                keeping.is_given_up |= are_limits_final and self._blocks_other_copies(job)
+                keeping.is_given_up |= are_limits_final and self._blocks_other_instances(job)
             else:
                 keeping.due_since_us = 0
 
@@ -211,9 +211,9 @@ class KeptRooms:
             opened.append(host)
         return opened
 
-    def _blocks_other_copies(self, job: QueueEntry) -> bool:
+    def _blocks_other_instances(self, job: QueueEntry) -> bool:
         """Whether only the rooms of several services keep the job's role above a limit, which was lowered since their
-        copies started. Each copy would then wait for the others' rooms."""
+        instances started. Each instance would then wait for the others' rooms."""
         if job.account is None:
             return False
 

@@ -89,7 +89,7 @@ class Request(msgspec.Struct, eq=False):
             kinds: The cluster's kinds of resources. A task that needs another kind then fits nowhere. Without `kinds`,
                 the request counts exactly the kinds that it needs, so it can be tried on a host that does not exist.
             stay_us: See the attribute.
-            is_on_every_host: Whether the task is a copy of a service with `every_host`.
+            is_on_every_host: Whether the task is an instance of a service with `every_host`.
             may_use_unlisted_ports: Whether a fixed port may lie outside a host's resources.
             matching: What is already known of the cluster's hosts.
         """

@@ -158,7 +158,7 @@ class SchedulingState:
         self.kept = KeptRooms(self.hosts, self.claims, self.tree, self.kinds, self.mark_changed)
         self.gatherings = GatheringBook(self.tree, self.mark_changed)
         self.replacing: dict[QueueEntry, None] = {}
-        """The waiting services that lack the replacement of a copy, longest waiting first."""
+        """The waiting services that lack the replacement of an instance, longest waiting first."""
         self.usage = self.tree.usage
         self.now_us = 0
         """The time of the present or last run."""
@@ -359,11 +359,11 @@ class SchedulingState:
         return not has_tenants and self.is_whole_host(host, vector)
 
     def is_whole_host(self, host: Host, vector: Vector) -> bool:
-        """Whether `vector` has all cpus and memory that the copies of services with `every_host` leave of the host."""
+        """Whether `vector` has all cpus and memory that the instances of services with `every_host` leave of the host."""
         for holder in host.taken:
             if holder.preferences.is_on_every_host:
-                copies = self.facts.used(holder, host.agent_id) + self.kept.held(holder, host.agent_id)
-                vector = tuple(map(add, vector, self.kinds.vector(copies)))
+                instances = self.facts.used(holder, host.agent_id) + self.kept.held(holder, host.agent_id)
+                vector = tuple(map(add, vector, self.kinds.vector(instances)))
         return contains(vector[:2], host.total_vector)
 
     def room(self, job: QueueEntry) -> list[int]:
@@ -425,7 +425,7 @@ class SchedulingState:
         return bundle
 
     def _cut_to_quota(self, job: QueueEntry, account: QuotaAccount, bundle: Bundle) -> Bundle | None:
-        """A replacement goes before the queue and its plans. Without the claims of higher priorities, a preempted copy
+        """A replacement goes before the queue and its plans. Without the claims of higher priorities, a preempted instance
         would take back the quota that it has just freed, and be preempted again for ever. Other jobs yield only to
         preemptions that are short of quota, which have victims on a host where they claim nothing."""
         if not self.claims or not (self.prioritized or job in self.replacing):
@@ -444,7 +444,7 @@ class SchedulingState:
             return within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees)
 
     def is_kept_from(self, job: QueueEntry, host: Host) -> bool:
-        """Whether the agent waits for the copies of other frameworks."""
+        """Whether the agent waits for the instances of other frameworks."""
         return host.agent_id in self.kept_for and job.framework_id not in self.kept_for[host.agent_id]
 
     def _is_shut_out(self, job: QueueEntry, host: Host) -> bool:

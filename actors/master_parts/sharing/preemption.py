@@ -52,7 +52,7 @@ _REASONS = {
     Cause.GUARANTEE: "is guaranteed",
     Cause.PRIORITY: "has a higher priority",
     Cause.FAIR_SHARE: "is within its fair share",
-    Cause.REPLACEMENT: "replaces a copy of a running service",
+    Cause.REPLACEMENT: "replaces an instance of a running service",
     Cause.RESCUE: "could not start otherwise",
 }
 """Each completes "for a task that"."""
@@ -300,7 +300,7 @@ class Preemptor(TermPart):
         return search.has_work_left
 
     def _confirm_minimums(self, ctx: Context, plan: PreemptionPlan) -> bool:
-        """Whether the hosts of the copies that the plan relies on have just answered. If not, plan again soon."""
+        """Whether the hosts of the instances that the plan relies on have just answered. If not, plan again soon."""
         stops: dict[FrameworkId, list[VoluntaryStop]] = {}
         for victim in (victim for host in plan.hosts for victim in host.victims):
             minimum = minimum_for(self.cluster, victim, is_elastic=plan.is_elastic)

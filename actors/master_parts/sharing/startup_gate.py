@@ -1,4 +1,4 @@
-"""Keeps a host that has just opened for the services with `every_host`, until their copies there are ready.
+"""Keeps a host that has just opened for the services with `every_host`, until their instances there are ready.
 
 Hosts are added because work waits. That work would fill them before a service has heard of them, and may need the
 service from its first second. A hold is bounded, so a broken service only delays a host. (Kubernetes: startup taints)
@@ -145,9 +145,9 @@ class StartupGate(TermPart):
             return True
         return service.progress.per_host is not None and self._could_start(agent, service, service.progress.per_host)
 
-    def _could_start(self, agent: AgentEntry, service: FrameworkEntry, copy: Pending) -> bool:
+    def _could_start(self, agent: AgentEntry, service: FrameworkEntry, instance: Pending) -> bool:
         role = service.info.roles[0]
-        request = Request.of(Demand(role, copy.resources, 1, constraints=copy.constraints), is_on_every_host=True)
+        request = Request.of(Demand(role, instance.resources, 1, constraints=instance.constraints), is_on_every_host=True)
         spec = HostSpec.of(agent.agent_id, agent.info)
         free = agent.total.without(self.cluster.in_use(agent)).for_role(role)
         if not fit(request, spec, request.room_in(spec, free)):
@@ -158,7 +158,7 @@ class StartupGate(TermPart):
         if book is None or self.outstanding.count_of(service.framework_id):
             return True
         room = book.account_of_user(role, service.info.principal).room(self._state.kinds.zero)
-        return all(map(ge, room, self._state.kinds.vector(copy.resources)))
+        return all(map(ge, room, self._state.kinds.vector(instance.resources)))
 
 
 def _tasks_on(agent: AgentEntry, service: FrameworkEntry) -> list[TaskEntry]:

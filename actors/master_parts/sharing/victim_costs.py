@@ -1,4 +1,4 @@
-"""Tells a plan for a preemption which copies their services need, by the services' disruption budgets."""
+"""Tells a plan for a preemption which instances their services need, by the services' disruption budgets."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from mesos_actor.protocol.ids import FrameworkId, TaskId
 
 
 def minimum_for(cluster: ClusterState, victim: Occupant, *, is_elastic: bool) -> int:
-    """Return how many copies must be ready if this room is to be taken from its job.
+    """Return how many instances must be ready if this room is to be taken from its job.
 
-    The room of a copy that is unready or restarting has the same minimum, because a service that is short of copies
-    needs that one back. Elastic copies are the exception: by never getting ready, they could keep any share.
+    The room of an instance that is unready or restarting has the same minimum, because a service that is short of instances
+    needs that one back. Elastic instances are the exception: by never getting ready, they could keep any share.
     """
     task = victim.subject
     if not victim.job.preferences.is_service or victim.is_victim:
@@ -42,7 +42,7 @@ class BudgetedCosts(VictimCosts):
             service = self._cluster.frameworks[service_id]
             self._budgets[service_id] = DisruptionBudget(self._cluster, service, self._now_us)
         task_id = occupant.subject.task_id if isinstance(occupant.subject, TaskEntry) else TaskId("")
-        return Cost.SPARE_COPY if self._budgets[service_id].allows(task_id, minimum) else Cost.NEEDED_COPY
+        return Cost.SPARE_INSTANCE if self._budgets[service_id].allows(task_id, minimum) else Cost.NEEDED_INSTANCE
 
     def mark(self, occupant: Occupant, *, is_taken: bool) -> None:
         budget = self._budgets.get(occupant.job.framework_id)

@@ -351,7 +351,7 @@ class ClusterState:
             self.frameworks[record.framework_id] = entry
             self.role_members.update(entry.info.roles)
             self.batch_count += is_batch(entry.job)
-            if entry.job is not None and entry.job.properties.has_copies:
+            if entry.job is not None and entry.job.properties.has_service_instances:
                 self.services.add(entry.framework_id)
             self.scheduling.add_framework(entry.framework_id, record.info.roles, ())
             self.scheduling.set_framework_active(entry.framework_id, active=False)
@@ -511,7 +511,7 @@ class ClusterState:
         if EXCLUSIVE_LABEL in task.summary.labels:
             self.exclusive_tasks.setdefault(agent.agent_id, {})[task] = None
         if task.framework_id in self.services and task.state in TERMINAL:
-            self.composition.emit("copy_ended", task)
+            self.composition.emit("instance_ended", task)
 
         agent.revision += 1
         self.changes.note(task)
@@ -545,7 +545,7 @@ class ClusterState:
 
         if isinstance(holder, TaskEntry):
             if framework in self.services and holder.state in TERMINAL:
-                self.composition.emit("copy_ended", holder)
+                self.composition.emit("instance_ended", holder)
             resources = holder.resources
             if holder.queue:
                 successor = holder.pass_on(self.agents.get(agent))

@@ -1,4 +1,4 @@
-"""Which copies of a service the cluster may stop without breaking its minimum. (Kubernetes: PodDisruptionBudget)"""
+"""Which instances of a service the cluster may stop without breaking its minimum. (Kubernetes: PodDisruptionBudget)"""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ def is_ready(cluster: ClusterState, task: TaskEntry) -> bool:
     return (task.framework_id, task.task_id) not in cluster.agents[task.agent_id].kills
 
 
-def copy_of(task_id: TaskId) -> str:
-    """Return the number in a service's task id `NAME.COPY.GENERATION`; empty for a sidecar."""
+def instance_index_of(task_id: TaskId) -> str:
+    """Return the number in a service's task id `NAME.INSTANCE.GENERATION`; empty for a sidecar."""
     return "" if is_sidecar(task_id) else task_id.rpartition(".")[0].rpartition(".")[2]
 
 
@@ -31,7 +31,7 @@ def minimum_of(cluster: ClusterState, framework: FrameworkEntry) -> int:
 
 
 class DisruptionBudget:
-    """The copies of one service that can be relied on now: those with a ready task on a connected host, which nobody
+    """The instances of one service that can be relied on now: those with a ready task on a connected host, which nobody
     is about to stop. The tasks on `silent` hosts are left out too."""
 
     def __init__(
@@ -40,37 +40,37 @@ class DisruptionBudget:
         unreliable: set[str] = {task_id for task_id, until_us in service.stop_permits.items() if until_us > now_us}
         unreliable.update(task.task_id.partition(":")[0] for task in service.tasks.values() if task.healthy is False)
 
-        #: The number of a copy -> its tasks. A copy that is being replaced has two.
+        #: The number of an instance -> its tasks. An instance that is being replaced has two.
         self._ready: dict[str, set[TaskId]] = {}
         for task in service.tasks.values():
-            copy = copy_of(task.task_id)
+            instance = instance_index_of(task.task_id)
             is_heard = cluster.agents[task.agent_id].connected and task.agent_id not in silent
-            if copy.isdecimal() and is_heard and is_ready(cluster, task) and task.task_id not in unreliable:
-                self._ready.setdefault(copy, set()).add(task.task_id)
+            if instance.isdecimal() and is_heard and is_ready(cluster, task) and task.task_id not in unreliable:
+                self._ready.setdefault(instance, set()).add(task.task_id)
         self._reliable = {task_id for tasks in self._ready.values() for task_id in tasks}
 
     @property
     def ready(self) -> int:
-        """How many copies can be relied on."""
+        """How many instances can be relied on."""
         return len(self._ready)
 
     def ready_without(self, task_id: TaskId) -> int:
-        """Return how many copies would be ready if this task stopped."""
-        return len(self._ready) - (self._ready.get(copy_of(task_id)) == {task_id})
+        """Return how many instances would be ready if this task stopped."""
+        return len(self._ready) - (self._ready.get(instance_index_of(task_id)) == {task_id})
 
     def allows(self, task_id: TaskId, minimum: int) -> bool:
-        """Whether the task may stop: another task serves as its copy, or `minimum` copies stay ready."""
-        is_replaced = bool(self._ready.get(copy_of(task_id), set()) - {task_id})
+        """Whether the task may stop: another task serves as its instance, or `minimum` instances stay ready."""
+        is_replaced = bool(self._ready.get(instance_index_of(task_id), set()) - {task_id})
         return is_replaced or self.ready_without(task_id) >= minimum
 
     def remove(self, task_id: TaskId) -> None:
         """Count the task as stopped in later answers."""
-        copy = copy_of(task_id)
-        others = self._ready.pop(copy, set()) - {task_id}
+        instance = instance_index_of(task_id)
+        others = self._ready.pop(instance, set()) - {task_id}
         if others:
-            self._ready[copy] = others
+            self._ready[instance] = others
 
     def restore(self, task_id: TaskId) -> None:
         """Undo `remove`."""
         if task_id in self._reliable:
-            self._ready.setdefault(copy_of(task_id), set()).add(task_id)
+            self._ready.setdefault(instance_index_of(task_id), set()).add(task_id)

@@ -200,7 +200,7 @@ def stop(
 
     Tasks get their stop signal, and SIGKILL after their grace period. That costs their jobs no retry, and other hosts
     take the work over at once. Nothing is deleted: at the next `start`, services, cron jobs and unfinished batches go
-    on. To have a service's copies replaced before they stop, use `drain` first.
+    on. To have a service's instances replaced before they stop, use `drain` first.
     """
     from mesos_actor.actors.master_parts.problems.problem import counted, named
     from mesos_actor.apps.daemon.config import load_config

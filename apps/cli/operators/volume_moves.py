@@ -89,16 +89,16 @@ def _shape_of(service: Row) -> Resources:
 
 def _check_constraints(cluster: Connection, services: Sequence[Row], volume: Row, target: HostRow) -> None:
     """Raises InvalidInput if one of the services may not run on the target. The leader checks that too, but does not
-    count the copies that are down."""
+    count the instances that are down."""
     site = site_of_row(target)
     sites = {host["agent_id"]: site_of_row(host) for host in cluster.query("agents")}
     task_ids = {user["task_id"] for user in volume["used_by"]}
     owner = _owner_among(services, volume)
     _, _, index = volume["volume_id"].rpartition(".")
     for service in services:
-        staying = [copy for copy in service["copies"] if copy["task_id"] not in task_ids]
-        staying = [copy for copy in staying if (service["name"], str(copy["index"])) != (owner, index)]
-        peers = [sites.get(copy["agent_id"] or copy["volume_agent_id"], {}) for copy in staying]
+        staying = [instance for instance in service["copies"] if instance["task_id"] not in task_ids]
+        staying = [instance for instance in staying if (service["name"], str(instance["index"])) != (owner, index)]
+        peers = [sites.get(instance["agent_id"] or instance["volume_agent_id"], {}) for instance in staying]
         try:
             check_move_target(service["name"], service["spec"].get("constraints", ()), site, peers)
         except InvalidInput as error:

@@ -214,7 +214,7 @@ async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Se
 
 
 async def _add_last_crash(client: Client, description: Description) -> None:
-    """The copy that has crashed shows a leak best, but its replacement has taken its place among the tasks."""
+    """The instance that has crashed shows a leak best, but its replacement has taken its place among the tasks."""
     from mesos_actor.features.curves.shell.reading import read_curves
 
     match = {"framework_id": description["job"]["framework_id"], "state": "FAILED"}
@@ -421,7 +421,7 @@ def _job_fields(job: ListedJob) -> dict[str, str]:
 
 def _scale_fields(scale: ScaleState) -> dict[str, str]:
     fields = {
-        "scales": f"from {scale['min']} to {scale['max']} copies, one for each {scale['per_copy']:,.12g} of the number",
+        "scales": f"from {scale['min']} to {scale['max']} instances, one for each {scale['per_copy']:,.12g} of the number",
         "number": "none yet",
         "no answer": scale["error"],
     }

@@ -50,12 +50,12 @@ class Example:
     def connect(self) -> closing[HTTPConnection]:
         return closing(HTTPConnection(self.endpoints("front")[0]["address"], timeout=PATIENCE_S))
 
-    def is_settled(self, name: str, copies: int) -> bool:
+    def is_settled(self, name: str, instances: int) -> bool:
         (row,) = (row for row in json.loads(self.run("service", "list", "--json")) if row["name"] == name)
-        return "update" in row and row["update"]["done"] and row["update"]["healthy"] == copies
+        return "update" in row and row["update"]["done"] and row["update"]["healthy"] == instances
 
     def answers_during(self, count: int, disturb: Callable[[], object]) -> list[bytes]:
-        """Return the answers that were streaming when `disturb` made the cluster stop a copy."""
+        """Return the answers that were streaming when `disturb` made the cluster stop an instance."""
         wait_until(lambda: self.is_settled("model", 2))
         tasks = [row["task_id"] for row in self.endpoints("model")]
         with ExitStack() as stack:
@@ -67,7 +67,7 @@ class Example:
             answers = [response.read() for response in responses]
 
         late = sum(self.run("logs", task).partition("stopping")[2].count("finished") for task in tasks)
-        print(f"{late} of {count} answers were finished after their copy's signal")
+        print(f"{late} of {count} answers were finished after their instance's signal")
         assert late
         return answers
 
@@ -90,7 +90,7 @@ def test_no_answer_is_cut_by_an_update_a_drain_or_scaling_down(tmp_path: Path) -
         assert undisturbed.endswith(b"data: [DONE]\n\n")
 
         example.apply("min = 0", "min = 2")
-        # Offline, the new copies can start only from the caches on their volumes.
+        # Offline, the new instances can start only from the caches on their volumes.
         answers = example.answers_during(8, lambda: example.apply("env = { ", 'env = { TRANSFORMERS_OFFLINE = "1", '))
 
         (host,) = {"agent0", "agent1"} - {example.endpoints("front")[0]["hostname"]}

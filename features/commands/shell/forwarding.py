@@ -170,7 +170,7 @@ class Forwarder:
                 attempts += 1
                 await asyncio.sleep(LOOK_S)
             else:
-                self._port = port.name or self._port  # the next copy may get another number
+                self._port = port.name or self._port  # the next instance may get another number
                 self._tell(f"forwarding to port {port.number} of {task['task_id']} on {task['hostname']}")
                 return tunnel
 

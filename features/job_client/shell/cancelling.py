@@ -35,7 +35,7 @@ def live_attempts(cluster: Connection, job: JobRow) -> list[JobRow]:
 def cancel_job(cluster: Connection, job: JobRow) -> None:
     """Order the end of one attempt, a service, or a cron job with its runs. Raises InvalidInput, Unavailable."""
     if kind_of(job) == "service" and job["state"] == "active":
-        # Its scheduler takes the copies out of service first. If it will not or cannot, the leader ends them.
+        # Its scheduler takes the instances out of service first. If it will not or cannot, the leader ends them.
         with contextlib.suppress(InvalidInput, Unavailable):
             instruct(cluster, job["framework_id"], instructions.Remove())
             return

@@ -12,7 +12,7 @@ from mesos_actor.features.job_extensions import load_origin
 from mesos_actor.features.jobs.batch.scheduler import with_changes
 from mesos_actor.features.jobs.cron import SPEC_KEY
 from mesos_actor.features.jobs.hosting.submission import Submission
-from mesos_actor.features.jobs.service.copies import ServiceCopies
+from mesos_actor.features.jobs.service.instances import ServiceInstances
 from mesos_actor.features.jobs.shell.lookup import attempts_of, label
 from mesos_actor.features.jobs.shell.time_limits import with_default_time_limits
 from mesos_actor.features.jobs.specs.definition import definition_text
@@ -46,7 +46,7 @@ def read_definition(cluster: Connection, job: JobRow) -> bytes:
 def _last_spec(submission: Submission, kept: Mapping[str, bytes]) -> Any:
     """The submission of a service or a cron job has only its first version."""
     if submission.kind == "service":
-        return msgspec.to_builtins(ServiceCopies(service_spec(submission.spec), kept).spec)
+        return msgspec.to_builtins(ServiceInstances(service_spec(submission.spec), kept).spec)
     return msgspec.json.decode(kept[SPEC_KEY]) if SPEC_KEY in kept else submission.spec
 
 

@@ -89,7 +89,7 @@ class ImagePins:
         image = self._pinned.get(container.image, container.image)
         reference = parse_image_reference(image)
         if reference.is_on_disk or not reference.digest or self._has_failed:
-            return  # `status` names the paths once a copy runs
+            return  # `status` names the paths once an instance runs
 
         try:
             answer = self._resolve(replace(container, image=image), spec)
@@ -126,7 +126,7 @@ class ImagePins:
         try:
             answer = self._resolve(container, shape, current)
         except InvalidInput as error:
-            # Hosts may have the image, so a registry's outage must neither stop a job nor replace its copies.
+            # Hosts may have the image, so a registry's outage must neither stop a job nor replace its instances.
             result = f"stays at {current[:SHORT_DIGEST_CHARS]}" if current else "may differ between hosts"
             tell(f"{image} {result}, because its tag cannot be looked up: {error}")
             self._has_failed = True

@@ -128,7 +128,7 @@ class Jobs:
         Args:
             definition: The path of a TOML or JSON file, or its keys: a batch, services, a cron job, a pool or teams.
             role: The role to use if the definition names none. `*`: your default role.
-            wait: For services: return when every copy runs.
+            wait: For services: return when every instance runs.
             force: For teams: go on although members are dropped, or jobs or quotas do not fit.
             again: A batch or a cron job's run that the definition corrects. Only its unfinished instances run.
 

@@ -24,7 +24,7 @@ LOOK_AGAIN_S = 0.5
 PROGRESS_S = 10.0
 """The time between two lines about a pull."""
 PATIENCE_S = 3.0
-"""Shorter delays of an update are not reported, because every copy has to wait for an offer."""
+"""Shorter delays of an update are not reported, because every instance has to wait for an offer."""
 
 
 class WantedVersion(NamedTuple):
@@ -88,7 +88,7 @@ def why_blocked(row: Mapping[str, Any]) -> str:
     if update.get("stopped"):
         back = f", or go back with: mesos-actor service rollback {row['name']}" if update["can_go_back"] else ""
         return (
-            f"{version} did not come up, and the update has stopped: {update['stopped']}. {row['running']} copies run; "
+            f"{version} did not come up, and the update has stopped: {update['stopped']}. {row['running']} instances run; "
             f"correct the service's file and apply it{back}"
         )
     if order := _awaited_order(row):
@@ -96,40 +96,40 @@ def why_blocked(row: Mapping[str, Any]) -> str:
     if row.get("volume_problem"):
         return f"{row['name']}: {row['volume_problem']}"
     if update.get("held_back"):
-        return f"{version} stops no copy yet: {update['held_back']}"
+        return f"{version} stops no instance yet: {update['held_back']}"
     if update.get("waiting"):
         return (
-            f"{version} waits for a host that can take one more copy; "
+            f"{version} waits for a host that can take one more instance; "
             f"see: mesos-actor why {id_number(row['framework_id'])}. "
-            "Where there is no room beside the running copies, set update.order to 'stop-first'"
+            "Where there is no room beside the running instances, set update.order to 'stop-first'"
         )
-    if bound := next((copy for copy in row["copies"] if copy.get("waits_for")), None):
-        return f"{row['name']}: copy {bound['index']} waits: {bound['waits_for']}; see: mesos-actor volume list"
+    if bound := next((instance for instance in row["copies"] if instance.get("waits_for")), None):
+        return f"{row['name']}: instance {bound['index']} waits: {bound['waits_for']}; see: mesos-actor volume list"
     if missing := update.get("missing"):
         why = f"mesos-actor why {id_number(row['framework_id'])}"
-        return f"{row['name']}: {missing} of {row['instances']} copies wait for a host that can take them; see: {why}"
-    if unready := next((copy for copy in row["copies"] if copy.get("unready")), None):
+        return f"{row['name']}: {missing} of {row['instances']} instances wait for a host that can take them; see: {why}"
+    if unready := next((instance for instance in row["copies"] if instance.get("unready")), None):
         return f"{row['name']}: {unready['task_id']} is not ready: {unready['unready']}"
-    waiting = [copy for copy in row["copies"] if copy["failures"] and not copy["task_id"]]
-    return _failing(row, max(waiting, key=lambda copy: copy["failures"])) if waiting else ""
+    waiting = [instance for instance in row["copies"] if instance["failures"] and not instance["task_id"]]
+    return _failing(row, max(waiting, key=lambda instance: instance["failures"])) if waiting else ""
 
 
-def _failing(row: Mapping[str, Any], copy: Mapping[str, Any]) -> str:
+def _failing(row: Mapping[str, Any], instance: Mapping[str, Any]) -> str:
     name = row["name"]
     if refusal := row.get("refusal"):
-        return f"{name}: copy {copy['index']} cannot start: {refusal}. Then: mesos-actor service retry {name}"
-    see = f"mesos-actor logs {copy['failed_task_id']}" if copy.get("failed_task_id") else f"mesos-actor show {name}"
+        return f"{name}: instance {instance['index']} cannot start: {refusal}. Then: mesos-actor service retry {name}"
+    see = f"mesos-actor logs {instance['failed_task_id']}" if instance.get("failed_task_id") else f"mesos-actor show {name}"
     return (
-        f"{name}: copy {copy['index']} has ended {copy['failures']} times in a row; see: {see}. The next attempt comes "
+        f"{name}: instance {instance['index']} has ended {instance['failures']} times in a row; see: {see}. The next attempt comes "
         f"after a while, or at once with: mesos-actor service retry {name}"
     )
 
 
 def tell_if_scaled_to_zero(name: str, shown: Mapping[str, Any]) -> None:
-    """Tell the user if the service will start no copy until somebody scales it."""
+    """Tell the user if the service will start no instance until somebody scales it."""
     spec = shown.get("spec", {})
     if shown.get("instances") == 0 and not spec.get("every_host") and "scale" not in spec:
-        tell(f"{name} is scaled to 0, so no copy starts; use: mesos-actor service scale {name} N")
+        tell(f"{name} is scaled to 0, so no instance starts; use: mesos-actor service scale {name} N")
 
 
 def _fail_if_given_up(name: str, row: Mapping[str, Any], problem: str) -> None:
@@ -139,13 +139,13 @@ def _fail_if_given_up(name: str, row: Mapping[str, Any], problem: str) -> None:
     if update["overdue"]:
         raise MesosActorError(f"{problem or name}; gave up: {update['overdue']}")
     most = row["spec"]["update"]["max_failures"]
-    for copy in row["copies"]:
-        if copy["failures"] >= most and not update["behind"]:
-            raise MesosActorError(_failing(row, copy))
+    for instance in row["copies"]:
+        if instance["failures"] >= most and not update["behind"]:
+            raise MesosActorError(_failing(row, instance))
 
 
 def _is_up_to_date(row: Mapping[str, Any]) -> bool:
-    """A service that scales by itself may always want more copies than find room."""
+    """A service that scales by itself may always want more instances than find room."""
     update = row["update"]
     healthy = update["healthy"]
     table = row["spec"].get("scale")
@@ -155,14 +155,14 @@ def _is_up_to_date(row: Mapping[str, Any]) -> bool:
 
 
 def _tell_of_fetch(cluster: Connection, framework_id: str) -> None:
-    """Tell how far the image or the files have come for which a copy waits, if one does."""
+    """Tell how far the image or the files have come for which an instance waits, if one does."""
     staging = cluster.query("tasks", {"framework_id": framework_id, "state": "STAGING"})
     if task := next((task for task in staging if task["message"]), None):
         tell(f"{task['task_id']} on {task['hostname']}: {task['message']}")
 
 
-def _wait_for_old_copies(cluster: Connection, row: Mapping[str, Any]) -> None:
-    """Wait, for at most `start_within`, until the replaced copies have ended. Tell if one had to be killed."""
+def _wait_for_old_instances(cluster: Connection, row: Mapping[str, Any]) -> None:
+    """Wait, for at most `start_within`, until the replaced instances have ended. Tell if one had to be killed."""
     deadline_s = time.monotonic() + duration_ms(row["spec"]["update"]["start_within"], "start_within") / 1_000
     while row["stopping"] and time.monotonic() < deadline_s:
         time.sleep(LOOK_AGAIN_S)
@@ -172,7 +172,7 @@ def _wait_for_old_copies(cluster: Connection, row: Mapping[str, Any]) -> None:
 
 
 def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) -> None:
-    """Return when every copy runs the version and is healthy, or its canaries wait for promotion. Raises
+    """Return when every instance runs the version and is healthy, or its canaries wait for promotion. Raises
     MesosActorError when the update has failed, or a new service does not come up."""
     framework_id, version = wanted
     told = ""
@@ -187,14 +187,14 @@ def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) ->
                 other = f"{name}: version {row['version']} was asked for meanwhile, in place of {version}"
                 raise MesosActorError(rollback_text(row) if update["failed_version"] == version else other)
             if _is_up_to_date(row):
-                shown.text = f"{name}: the old copies are stopping"
-                _wait_for_old_copies(cluster, row)
+                shown.text = f"{name}: the old instances are stopping"
+                _wait_for_old_instances(cluster, row)
                 return
             if update["canaries"] and not update["paused"] and (order := _awaited_order(row)):
                 tell(order)
                 return
             current = max(0, min(update["healthy"], row["instances"] - update["behind"]))
-            shown.text = f"{name}: {current} of {row['instances']} copies are healthy on version {row['version']}"
+            shown.text = f"{name}: {current} of {row['instances']} instances are healthy on version {row['version']}"
             shown.fraction = current / max(1, row["instances"])
             problem = why_blocked(row)
             _fail_if_given_up(name, row, problem)
@@ -203,7 +203,7 @@ def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) ->
                 last = problem
                 since_s = time.monotonic()
             limit = row["spec"]["update"]["start_within"]
-            is_unready = not update["behind"] and any(copy.get("unready") for copy in row["copies"])
+            is_unready = not update["behind"] and any(instance.get("unready") for instance in row["copies"])
             if is_unready and time.monotonic() - since_s > duration_ms(limit, "start_within") / 1_000:
                 raise MesosActorError(f"{problem}; gave up after {limit} (update.start_within)")
             if problem and problem != told and time.monotonic() - since_s > PATIENCE_S:

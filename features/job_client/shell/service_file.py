@@ -35,10 +35,10 @@ def read_services(source: JobFile) -> list[Definition]:
             spec = service_spec(data)
             spec.check_ports("service")
             if spec.every_host and "instances" in data:
-                raise InvalidInput("instances: with every_host there are as many copies as hosts; leave it out")
+                raise InvalidInput("instances: with every_host there are as many instances as hosts; leave it out")
             if spec.scale is not None and "instances" in data:
                 raise InvalidInput(
-                    "instances: the table `scale` decides the number of copies; leave `instances` out, and set "
+                    "instances: the table `scale` decides the number of instances; leave `instances` out, and set "
                     "scale.min"
                 )
             check_record_size(len(msgspec.msgpack.encode(spec)))

@@ -59,7 +59,7 @@ def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: boo
         applied, awaited[spec.name] = _apply(cluster, spec, data)
         # Batches get more by default, so a user may expect that of a service too.
         if applied["change"] != "unchanged" and "mem" not in data:
-            hint = f"each copy gets {spec.mem} MiB of memory, the default of services; to change that, set mem"
+            hint = f"each instance gets {spec.mem} MiB of memory, the default of services; to change that, set mem"
             applied["lines"].append(hint)
         yield applied
     for name, wanted in awaited.items() if wait else ():
@@ -115,21 +115,21 @@ def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> tuple[Applied, 
 def _describe_effect(before: JsonObject, after: JsonObject) -> str:
     """Return what to add to the sentence about an applied file. Even an unchanged file retries what has failed."""
     if after["version"] != before["version"]:
-        return f"; its copies move to version {after['version']}"
+        return f"; its instances move to version {after['version']}"
     if before["removing"]:
         return "; it is no longer being removed"
 
-    has_failed_copies = any(not copy["task_id"] and (copy["failures"] or copy["given_up"]) for copy in before["copies"])
-    if has_failed_copies or before["update"]["stopped"]:
-        return "; its failed copies are tried again now"
+    has_failed_instances = any(not instance["task_id"] and (instance["failures"] or instance["given_up"]) for instance in before["copies"])
+    if has_failed_instances or before["update"]["stopped"]:
+        return "; its failed instances are tried again now"
     return ""
 
 
 def _plan_lines(cluster: Connection, spec: ServiceSpec, data: Any) -> Iterator[str]:
     running = _running(cluster, spec)
     if not running:
-        copies = "a copy on every host" if spec.every_host else counted(spec.instances, "copy", "copies")
-        yield f"{spec.name}: would be created, with {copies}"
+        instances = "an instance on every host" if spec.every_host else counted(spec.instances, "instance", "instances")
+        yield f"{spec.name}: would be created, with {instances}"
         return
 
     plan = instruct_service(cluster, the_only(spec.name, running), instructions.Plan(data))
@@ -138,8 +138,8 @@ def _plan_lines(cluster: Connection, spec: ServiceSpec, data: Any) -> Iterator[s
         yield f"  {key}: " + " -> ".join("(not set)" if value is None else json.dumps(value) for value in values)
     for verb, tasks in (("replace", plan["replaces"]), ("stop", plan["stops"])):
         if tasks:
-            yield f"would {verb} {counted(len(tasks), 'copy', 'copies')}: {named(tasks)}"
+            yield f"would {verb} {counted(len(tasks), 'instance', 'instances')}: {named(tasks)}"
     if plan["starts"]:
-        yield f"would start {counted(plan['starts'], 'copy', 'copies')}"
+        yield f"would start {counted(plan['starts'], 'instance', 'instances')}"
     if not plan["replaces"]:
-        yield "no copy would restart"
+        yield "no instance would restart"

@@ -1,4 +1,4 @@
-"""Passes a service's edited templates on to the agent of a copy, and the agent's answer back. Nothing is stored."""
+"""Passes a service's edited templates on to the agent of an instance, and the agent's answer back. Nothing is stored."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ from mesos_actor.protocol.task_state import HELD_BY_RESTORE, state_of_outcome
 MAX_PENDING = 5
 """Lines of a batch whose waiting instances are described."""
 MIN_REPEATED_FAILURES = 2
-"""Consecutive failures from which a copy counts as failing."""
+"""Consecutive failures from which an instance counts as failing."""
 
 
 @runtime_checkable
@@ -94,10 +94,10 @@ def _service_progress(service: Service, now_us: int) -> Progress:
     state = service.state
     update = state.progress(now_us)
     missing = state.missing(now_us)
-    has_lost_copies = any(not copy.task_id and copy.room is not None for group in missing for copy in group.copies)
+    has_lost_instances = any(not instance.task_id and instance.room is not None for group in missing for instance in group.instances)
     pending = tuple(
-        Pending("", len(copies), version.resources, _texts(version.constraints))
-        for version, copies, _ in missing[:MAX_PENDING]
+        Pending("", len(instances), version.resources, _texts(version.constraints))
+        for version, instances, _ in missing[:MAX_PENDING]
     )
 
     faults = []
@@ -120,10 +120,10 @@ def _service_progress(service: Service, now_us: int) -> Progress:
     elif state.held_back and not (mount_problem or service.pulls.is_busy):
         faults.append(Fault("held-back", text=_cut(state.held_back)))
     refused = service.refused_versions.paused(now_us)
-    is_refused = any(copy.failures and not copy.task_id and copy.version in refused for copy in state.watched())
+    is_refused = any(instance.failures and not instance.task_id and instance.version in refused for instance in state.watched())
     if pending and not is_refused:  # more room would not help it
         faults.append(Fault("unplaced", sum(group.count for group in pending)))
-    faults += _copy_faults(state, refused, now_us)
+    faults += _instance_faults(state, refused, now_us)
     if service.autoscaler.error:
         faults.append(Fault("not-scaling", text=_cut(service.autoscaler.error)))
 
@@ -141,7 +141,7 @@ def _service_progress(service: Service, now_us: int) -> Progress:
         outdated=update["behind"],
         can_roll_back=update["can_go_back"],
         pending=pending,
-        only_adds=bool(missing) and not has_lost_copies,
+        only_adds=bool(missing) and not has_lost_instances,
         faults=() if state.removing else tuple(faults),
         scaling=service.autoscaler.report(),
         per_host=per_host,
@@ -153,27 +153,27 @@ def _service_progress(service: Service, now_us: int) -> Progress:
     )
 
 
-def _copy_faults(state: ServiceState, refused: Container[int], now_us: int) -> Iterator[Fault]:
+def _instance_faults(state: ServiceState, refused: Container[int], now_us: int) -> Iterator[Fault]:
     slots = state.watched()
-    given_up = [copy for copy in slots if copy.given_up]
+    given_up = [instance for instance in slots if instance.given_up]
     if given_up:
         yield Fault("given-up", len(given_up), text=_cut(given_up[0].given_up))
 
-    down = [copy for copy in slots if not copy.given_up and not state.is_healthy(copy.running_since_us, now_us)]
-    failing = [copy for copy in down if state.failures(copy, now_us) >= MIN_REPEATED_FAILURES]
-    failing = failing or [copy for copy in down if copy.failures and copy.version in refused]
+    down = [instance for instance in slots if not instance.given_up and not state.is_healthy(instance.running_since_us, now_us)]
+    failing = [instance for instance in down if state.failures(instance, now_us) >= MIN_REPEATED_FAILURES]
+    failing = failing or [instance for instance in down if instance.failures and instance.version in refused]
     if failing:
         text = ""
-        if any(copy.room is not None and copy.room.is_given_up for copy in failing):
+        if any(instance.room is not None and instance.room.is_given_up for instance in failing):
             text = (
-                "after ten minutes of failures, the copy has given up its room, and now waits its turn like a new "
+                "after ten minutes of failures, the instance has given up its room, and now waits its turn like a new "
                 "service"
             )
         yield Fault("failing", len(failing), failing[0].failed_task or state.last_task_id(failing[0]), text)
     elif state.members and state.crashes.is_frequent(state.version, now_us):
         yield Fault("crashing", task_id=state.crashes.latest[-1].task_id)
 
-    unready = [copy.task_id for copy in down if copy.task_id in state.unready]
+    unready = [instance.task_id for instance in down if instance.task_id in state.unready]
     if unready:
         yield Fault("unready", len(unready), unready[0], _cut(state.unready[unready[0]]))
 

@@ -156,7 +156,7 @@ class Sampling:
         silent = next(iter(current.awaited.values()), None)
         if silent is not None:
             current.error = f"the agent of {silent.task_id} has not answered in time"
-        is_per_copy = not current.request.job and current.request.combine != "any"
-        loads_milli = current.values_milli if is_per_copy else {}
+        is_per_instance = not current.request.job and current.request.combine != "any"
+        loads_milli = current.values_milli if is_per_instance else {}
         data = msgspec.msgpack.encode(Reading(current.combined_milli(), current.error, loads_milli))
         ctx.send(service.address, OperationResult(current.request.operation_id, ok=True, data=data))

@@ -1,1 +1,1 @@
-"""Services: `scheduler` keeps copies of a task running. `state` decides which to start and which to stop."""
+"""Services: `scheduler` keeps instances of a task running. `state` decides which to start and which to stop."""

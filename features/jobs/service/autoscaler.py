@@ -1,12 +1,12 @@
-"""Decides how many copies a service with a table `scale` has. Pure. (Kubernetes: HorizontalPodAutoscaler)
+"""Decides how many instances a service with a table `scale` has. Pure. (Kubernetes: HorizontalPodAutoscaler)
 
 - A reading *needs* its number divided by `per_copy`, rounded up, from `min` to `max`.
 - The service goes up to that at once.
 - It goes down to the most that any reading has needed within `down_after`.
-- A reading that lacks some tasks is a lower bound: it can add copies, but remove none.
-- A time without complete readings counts as if all copies had been needed. So a restart needs no stored window.
-- A service that has filled all room could never be updated. It has one copy fewer than fit, until the update is over.
-- A service whose successor is preempted holds more than its share, and gives up a copy.
+- A reading that lacks some tasks is a lower bound: it can add instances, but remove none.
+- A time without complete readings counts as if all instances had been needed. So a restart needs no stored window.
+- A service that has filled all room could never be updated. It has one instance fewer than fit, until the update is over.
+- A service whose successor is preempted holds more than its share, and gives up an instance.
   At its minimum the service cannot do that, so its next successor does not yield (desired.py: `firm_tasks`).
 - Room for an update is made even if the reading has failed, since the update may be what mends the metric.
 """
@@ -31,7 +31,7 @@ GAP_INTERVALS = 3
 LOAD_STEPS = 10
 """Loads are compared in so many steps of `per_copy`, so that noise does not undo the spread over hosts."""
 STARVED_US = 10_000_000
-"""An update that has launched no replacement for this long, while copies wait for a host, lacks room."""
+"""An update that has launched no replacement for this long, while instances wait for a host, lacks room."""
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -40,16 +40,16 @@ class Reading(msgspec.Struct, frozen=True):
     value_milli: int | None
     error: str = ""
     loads_milli: dict[TaskId, int] = {}
-    """The number of each task that has answered, if those are the service's own copies."""
+    """The number of each task that has answered, if those are the service's own instances."""
 
 
 class _Need(NamedTuple):
     at_us: int
-    copies: int
+    instances: int
 
 
 class Autoscaler:
-    """Turns readings into the number of copies of `state`."""
+    """Turns readings into the number of instances of `state`."""
 
     def __init__(self, state: DesiredService, kept: Mapping[str, bytes], persist: Callable[[str, bytes], None]) -> None:
         self._state = state
@@ -68,13 +68,13 @@ class Autoscaler:
         self.error = ""
         self._value_milli: int | None = None
         self._read_us = 0
-        #: The most copies during this update.
+        #: The most instances during this update.
         self._ceiling: int | None = None
         #: The empty slots that the ceiling has left. It comes down again only if more become empty.
         self._empty_at_ceiling = 0
         self._stalled_since_us: int | None = None
         self._complete_us: int | None = None
-        #: Fewer copies with each entry, so the first is the window's maximum.
+        #: Fewer instances with each entry, so the first is the window's maximum.
         self._needs: deque[_Need] = deque()
 
     def current_table(self) -> ScaleTable | None:
@@ -123,7 +123,7 @@ class Autoscaler:
             self._ceiling = None
             self._empty_at_ceiling = 0
             return
-        if any(state.copies[index].ending for index in state.surplus):  # their room is not free yet
+        if any(state.instances[index].ending for index in state.surplus):  # their room is not free yet
             return
 
         empty_count = len(state.empty_slots(now_us))
@@ -142,10 +142,10 @@ class Autoscaler:
         self._empty_at_ceiling = len(state.empty_slots(now_us))
 
     def _is_update_running(self) -> bool:
-        """An update lasts until all wanted copies are healthy, so wanting more than fit would make a good one fail."""
+        """An update lasts until all wanted instances are healthy, so wanting more than fit would make a good one fail."""
         state = self._state
-        awaits_last_copies = state.is_updating and state.former is not None
-        return (bool(state.behind) or awaits_last_copies) and not state.trial.stopped
+        awaits_last_instances = state.is_updating and state.former is not None
+        return (bool(state.behind) or awaits_last_instances) and not state.trial.stopped
 
     def _is_update_stalled(self) -> bool:
         """Whether an update should be launching a task, and is not."""
@@ -168,10 +168,10 @@ class Autoscaler:
     def _per_copy_milli(self, table: ScaleTable) -> int:
         return max(1, table.per_copy_milli(self._state.spec.resources("service").millicpus()))
 
-    def _note_need(self, copies: int, now_us: int) -> None:
-        while self._needs and self._needs[-1].copies <= copies:
+    def _note_need(self, instances: int, now_us: int) -> None:
+        while self._needs and self._needs[-1].instances <= instances:
             self._needs.pop()
-        self._needs.append(_Need(now_us, copies))
+        self._needs.append(_Need(now_us, instances))
 
     def _most_needed(self, table: ScaleTable, now_us: int) -> int:
         """Move the window on to a complete reading, and return its maximum."""
@@ -182,7 +182,7 @@ class Autoscaler:
 
         while self._needs[0].at_us < now_us - table.down_after_ms * 1_000:
             self._needs.popleft()
-        return self._needs[0].copies
+        return self._needs[0].instances
 
     def report(self) -> Scaling | None:
         """What `show` and the page say; None without a table."""

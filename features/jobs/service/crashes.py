@@ -13,7 +13,7 @@ FREQUENT_CRASHES = 3
 
 
 class Crash(msgspec.Struct, array_like=True, frozen=True):
-    """A copy that had started has exited unasked, or was killed by its health check."""
+    """An instance that had started has exited unasked, or was killed by its health check."""
 
     at_us: int
     task_id: TaskId
@@ -21,7 +21,7 @@ class Crash(msgspec.Struct, array_like=True, frozen=True):
 
 
 class CrashLog(msgspec.Struct, array_like=True):
-    """The crashes of all copies, persisted under `crashes`."""
+    """The crashes of all instances, persisted under `crashes`."""
 
     by_hour: dict[int, int] = {}
     """The hour since 1970 -> its crashes. Has at most DAY_HOURS entries."""

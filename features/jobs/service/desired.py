@@ -1,4 +1,4 @@
-"""What operators want of a service: its versions, the number of its copies, and the course of an update. Pure."""
+"""What operators want of a service: its versions, the number of its instances, and the course of an update. Pure."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import Operator
 from mesos_actor.features.jobs.scoring import SPREAD
-from mesos_actor.features.jobs.service.copies import Copy, ServiceCopies, Successor, Trial, is_over, is_ready
+from mesos_actor.features.jobs.service.instances import Copy, ServiceInstances, Successor, Trial, is_over, is_ready
 from mesos_actor.features.jobs.service.version import MAIN, Version
-from mesos_actor.features.jobs.specs.fields import MAX_COPIES
+from mesos_actor.features.jobs.specs.fields import MAX_SERVICE_INSTANCES
 from mesos_actor.features.jobs.specs.services import STOP_FIRST, ServiceSpec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, TaskId
@@ -45,16 +45,16 @@ class Revision(msgspec.Struct, array_like=True):
     why: str = ""
 
 
-class DesiredService(ServiceCopies):
+class DesiredService(ServiceInstances):
     """Carries out operators' orders. They take effect at the next `advance`."""
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec, kept)
         #: The time of the latest `advance`, at which orders are taken to arrive.
         self.now_us = 0
-        #: With `every_host`, the agents that should have a copy; empty until they are known.
+        #: With `every_host`, the agents that should have an instance; empty until they are known.
         self.hosts: set[AgentId] = set()
-        #: With `scale`, the load that each copy's task has last reported. Only the order of the numbers matters.
+        #: With `scale`, the load that each instance's task has last reported. Only the order of the numbers matters.
         self.loads: dict[TaskId, int] = {}
         #: The latest versions, by number.
         self.history: dict[int, Revision] = {}
@@ -79,7 +79,7 @@ class DesiredService(ServiceCopies):
 
     def version_of(self, spec: ServiceSpec) -> Version:
         """The version that applying `spec` would run: a known one with the same tasks, or else the next. Raises
-        InvalidInput if it could replace no copy."""
+        InvalidInput if it could replace no instance."""
         asked = Version(self.newest + 1, spec)
         earlier = (Version(number, self.history[number].spec) for number in sorted(self.history, reverse=True))
         candidates = filter(None, (self.wanted, self.former, *earlier))
@@ -89,24 +89,24 @@ class DesiredService(ServiceCopies):
             self._check_minimum(spec)
         return Version(known.number, spec)
 
-    def can_edit(self, copy: Copy, version: Version) -> bool:
+    def can_edit(self, instance: Copy, version: Version) -> bool:
         """Whether the slot's task can get to this version while it runs (template_edits.py)."""
-        if not is_ready(copy) or copy.is_stale or not version.editable_texts():
+        if not is_ready(instance) or instance.is_stale or not version.editable_texts():
             return False
-        if copy.version in self.history:
-            return version.differs_only_in_texts(Version(copy.version, self.history[copy.version].spec))
-        running = self.version_for(copy)
-        return running.number == copy.version and version.differs_only_in_texts(running)
+        if instance.version in self.history:
+            return version.differs_only_in_texts(Version(instance.version, self.history[instance.version].spec))
+        running = self.version_for(instance)
+        return running.number == instance.version and version.differs_only_in_texts(running)
 
     def _check_minimum(self, spec: ServiceSpec) -> None:
         if spec.update.order == STOP_FIRST and 0 < spec.instances == spec.minimum <= self.ready:
             raise InvalidInput(
-                f"min_instances: all {spec.instances} copies must stay ready, but with {STOP_FIRST} a copy stops "
+                f"min_instances: all {spec.instances} instances must stay ready, but with {STOP_FIRST} an instance stops "
                 "before it is replaced; lower min_instances"
             )
 
     def apply(self, spec: ServiceSpec) -> bool:
-        """Make `spec` the desired state, and retry waiting and abandoned copies at once. Returns True if running copies
+        """Make `spec` the desired state, and retry waiting and abandoned instances at once. Returns True if running instances
         must be replaced; service-level changes replace none. Raises InvalidInput."""
         asked = self.version_of(spec)
         before = self.version
@@ -119,24 +119,24 @@ class DesiredService(ServiceCopies):
             self._begin_rollout(
                 asked, Trial(needs_promotion=bool(spec.update.canary) and not cancels), is_proven=cancels
             )
-        # Copies of the previous version keep their back-off.
-        self._retry_now([copy for copy in self.copies.values() if self.version_for(copy) is self.wanted])
+        # Instances of the previous version keep their back-off.
+        self._retry_now([instance for instance in self.instances.values() if self.version_for(instance) is self.wanted])
         return asked.number != before
 
     def _begin_rollout(self, version: Version, trial: Trial, is_proven: bool) -> None:
         """Begin the rollout of another version."""
         before = self.spec.instances
         fallback = self._fallback()
-        for copy in self.copies.values():
-            self._keep_serving_successor(copy)
-            self._drop_successor(copy)
-            if copy.growth is not None:
-                copy.growth = None
-                self._persist(copy)
+        for instance in self.instances.values():
+            self._keep_serving_successor(instance)
+            self._drop_successor(instance)
+            if instance.growth is not None:
+                instance.growth = None
+                self._persist(instance)
 
         trial.ready_before = self.ready
-        unwell = (copy for copy in self.watched() if copy.version == version.number and not is_ready(copy))
-        trial.excused = tuple(copy.index for copy in islice(unwell, MAX_EXCUSED))
+        unwell = (instance for instance in self.watched() if instance.version == version.number and not is_ready(instance))
+        trial.excused = tuple(instance.index for instance in islice(unwell, MAX_EXCUSED))
         if fallback is None:
             trial.needs_promotion = False  # there is no working version for canaries to protect
 
@@ -155,8 +155,8 @@ class DesiredService(ServiceCopies):
 
     def _fallback(self) -> Version | None:
         """The version to return to if the next one fails. One that broke down soon after its rollout is not good."""
-        ready = [copy for copy in self.slots() if copy.version == self.version and is_ready(copy)]
-        works = not all(self.failures(copy, self.now_us) for copy in ready)
+        ready = [instance for instance in self.slots() if instance.version == self.version and is_ready(instance)]
+        works = not all(self.failures(instance, self.now_us) for instance in ready)
         revision = self.history.get(self.version)
         is_seasoned = revision is None or self.now_us - revision.at_us > SEASONED_US
         if self.is_proven and (works or is_seasoned or not self.members):
@@ -215,15 +215,15 @@ class DesiredService(ServiceCopies):
         self._record_revision(abandoned, ROLLED_BACK)
 
     def _return_to(self, target: Version, trial: Trial, is_proven: bool) -> None:
-        """The number of copies is no part of a version. Only copies that the undone update was to remove stay."""
+        """The number of instances is no part of a version. Only instances that the undone update was to remove stay."""
         spec = target.spec.with_instances(max(self.spec.instances, self.kept_instances))
         self._begin_rollout(Version(target.number, spec), trial, is_proven)
-        for copy in self.slots():
-            if not copy.task_id:
-                copy.failures = copy.not_before_us = 0
-                self._persist(copy)
+        for instance in self.slots():
+            if not instance.task_id:
+                instance.failures = instance.not_before_us = 0
+                self._persist(instance)
 
-    # -- the number of copies ---------------------------------------------------------------------------------------
+    # -- the number of instances ---------------------------------------------------------------------------------------
 
     def cover(self, hosts: Mapping[AgentId, bool]) -> None:
         """Have a slot for each of these agents, which are given with whether they take new tasks."""
@@ -237,9 +237,9 @@ class DesiredService(ServiceCopies):
         # A version that has never run keeps one slot, so that the service says why it waits.
         instances = len(self.hosts) if self.is_proven else max(1, len(self.hosts))
         kept = self.kept_instances
-        if instances != self.spec.instances or any(copy.away is not None for copy in self.watched()):
+        if instances != self.spec.instances or any(instance.away is not None for instance in self.watched()):
             self._change_service(replace(self.spec, instances=instances))
-            self.kept_instances = kept  # the copies that an update's constraints exclude stay until it has succeeded
+            self.kept_instances = kept  # the instances that an update's constraints exclude stay until it has succeeded
             self._persist_desired()
 
     def scale(self, instances: int) -> None:
@@ -252,40 +252,40 @@ class DesiredService(ServiceCopies):
 
     def _refuse_every_host(self) -> None:
         if self.spec.every_host:
-            raise InvalidInput(f"{self.spec.name} has a copy on every host; change its constraints, or every_host")
+            raise InvalidInput(f"{self.spec.name} has an instance on every host; change its constraints, or every_host")
 
     def set_instances(self, instances: int) -> None:
-        """Have this valid number of copies."""
+        """Have this valid number of instances."""
         self._change_service(replace(self.spec, instances=instances))
 
     @property
     def fewest_for_update(self) -> int:
-        """The number of copies down to which a service that scales by itself makes room for its update."""
+        """The number of instances down to which a service that scales by itself makes room for its update."""
         spec = self.spec
         if self.replaces_first():
-            return max(1, spec.firm_copies)
-        return max(spec.firm_copies, (spec.min_instances or 0) + 1)  # or no copy could be stopped
+            return max(1, spec.firm_instances)
+        return max(spec.firm_instances, (spec.min_instances or 0) + 1)  # or no instance could be stopped
 
     @property
-    def can_give_up_copy(self) -> bool:
-        """Whether the service scales by itself, and may have one copy fewer to make room for its update."""
+    def can_give_up_instance(self) -> bool:
+        """Whether the service scales by itself, and may have one instance fewer to make room for its update."""
         return self.spec.scale is not None and self.spec.instances > self.fewest_for_update
 
     @property
     def firm_slots(self) -> int:
-        """How many slots keep their rooms. A stop-first update needs a copy beyond `min_instances`, to stop any."""
+        """How many slots keep their rooms. A stop-first update needs an instance beyond `min_instances`, to stop any."""
         if self.behind and not self.trial.stopped and not self.replaces_first():
             return self.fewest_for_update
-        return self.spec.firm_copies
+        return self.spec.firm_instances
 
     def firm_tasks(self) -> int:
         """How many of the service's tasks never yield for fair share.
 
         A service at its minimum can be updated only by exceeding that minimum. So once a successor was preempted, the
-        successors are as safe as those of a service with a fixed number of copies.
+        successors are as safe as those of a service with a fixed number of instances.
         """
         successors = self.successors()
-        if self.can_give_up_copy or not any(successor.was_preempted for successor in successors):
+        if self.can_give_up_instance or not any(successor.was_preempted for successor in successors):
             return self.firm_slots
 
         extra = len(self.surplus) + sum(not successor.is_alone for successor in successors)
@@ -293,36 +293,36 @@ class DesiredService(ServiceCopies):
 
     def successors(self) -> list[Successor]:
         """The successors of all slots, launched or not."""
-        return [copy.successor for copy in self.watched() if copy.successor is not None]
+        return [instance.successor for instance in self.watched() if instance.successor is not None]
 
     def preempted_successors(self) -> list[Successor]:
         """The successors that wait because the one before them was preempted."""
         return [successor for successor in self.successors() if successor.was_preempted and not successor.task_id]
 
     def forget_preemptions(self) -> None:
-        """Let those successors go before the queue again, because the service has given up a copy for them."""
-        for copy in self.watched():
-            if copy.successor is not None and copy.successor.was_preempted:
-                copy.successor.was_preempted = False
-                self._persist(copy)
+        """Let those successors go before the queue again, because the service has given up an instance for them."""
+        for instance in self.watched():
+            if instance.successor is not None and instance.successor.was_preempted:
+                instance.successor.was_preempted = False
+                self._persist(instance)
 
     def retire(self, name: str) -> None:
-        """Stop the copy `SERVICE.INDEX`, or that with this task, and have one fewer. Raises InvalidInput."""
+        """Stop the instance `SERVICE.INDEX`, or that with this task, and have one fewer. Raises InvalidInput."""
         self._refuse_every_host()
         spec = self.spec
-        copy = next((copy for copy in self.slots() if name in (copy.task_id, f"{spec.name}.{copy.index}")), None)
-        if copy is None or not name:
-            raise InvalidInput(f"{spec.name} has no copy {name!r}; see: mesos-actor show {spec.name}")
+        instance = next((instance for instance in self.slots() if name in (instance.task_id, f"{spec.name}.{instance.index}")), None)
+        if instance is None or not name:
+            raise InvalidInput(f"{spec.name} has no instance {name!r}; see: mesos-actor show {spec.name}")
         if spec.scale is not None and spec.instances <= spec.scale.min:
-            raise InvalidInput(f"{spec.name} is at its scale.min; to replace the copy, use: mesos-actor kill {name}")
+            raise InvalidInput(f"{spec.name} is at its scale.min; to replace the instance, use: mesos-actor kill {name}")
 
         highest = max(self.members)
-        if (spec.volumes or spec.scale_down != SPREAD) and copy.index != highest:
+        if (spec.volumes or spec.scale_down != SPREAD) and instance.index != highest:
             raise InvalidInput(f"{spec.name} keeps its numbers without gaps, so only {spec.name}.{highest} can retire")
 
-        self.members.remove(copy.index)
+        self.members.remove(instance.index)
         self.set_instances(spec.instances - 1)
-        self._kill_task(copy)
+        self._kill_task(instance)
 
     def adopt_newer_task(self, status: Status) -> None:
         """Give a slot to a task that the log lacks, because that was restored from a backup. The task's version is
@@ -335,20 +335,20 @@ class DesiredService(ServiceCopies):
 
         index = int(found[1])
         generation = int(found[2])
-        if index >= MAX_COPIES or generation <= self.copies.get(index, Copy(index)).generation:
+        if index >= MAX_SERVICE_INSTANCES or generation <= self.instances.get(index, Copy(index)).generation:
             return
         if index not in self.members:  # it was scaled up; new slots get the lowest free numbers
             self._change_service(replace(self.spec, instances=len(self.members.union(range(index + 1)))))
 
-        copy = self.copies[index]
-        self.launches += generation - copy.generation
-        copy.generation = generation
-        self._drop_successor(copy)
-        self.by_task[status.task_id] = copy
-        self._take_over(copy, Successor(status.task_id, status.agent_id, unready_parts=(MAIN,)))
+        instance = self.instances[index]
+        self.launches += generation - instance.generation
+        instance.generation = generation
+        self._drop_successor(instance)
+        self.by_task[status.task_id] = instance
+        self._take_over(instance, Successor(status.task_id, status.agent_id, unready_parts=(MAIN,)))
 
     def remove(self) -> None:
-        """End every copy; `finished` is True when the last one has gone."""
+        """End every instance; `finished` is True when the last one has gone."""
         self.removing = True
         self._apply_settings(self.spec)
         self._persist_desired()
@@ -366,33 +366,33 @@ class DesiredService(ServiceCopies):
         """The wanted slots that remain if `spec` is applied."""
         slots = self.slots()
         if spec.every_host:
-            # One copy on each host that should have one comes before all others.
-            first_on_host = {copy.agent_id: copy.index for copy in reversed(slots) if copy.agent_id in self.hosts}
-            slots.sort(key=lambda copy: copy.agent_id in self.draining)
-            slots = [copy for copy in slots if copy.away is None]
-            slots.sort(key=lambda copy: first_on_host.get(copy.agent_id) != copy.index)
-        elif spec.instances < len(slots) and self._may_choose_copies(spec):
-            unready = [copy for copy in slots if not is_ready(copy)]
-            unready.sort(key=lambda copy: not copy.task_id)  # a copy that is starting is worth more than an empty slot
+            # One instance on each host that should have one comes before all others.
+            first_on_host = {instance.agent_id: instance.index for instance in reversed(slots) if instance.agent_id in self.hosts}
+            slots.sort(key=lambda instance: instance.agent_id in self.draining)
+            slots = [instance for instance in slots if instance.away is None]
+            slots.sort(key=lambda instance: first_on_host.get(instance.agent_id) != instance.index)
+        elif spec.instances < len(slots) and self._may_choose_instances(spec):
+            unready = [instance for instance in slots if not is_ready(instance)]
+            unready.sort(key=lambda instance: not instance.task_id)  # an instance that is starting is worth more than an empty slot
             slots = [*self._busiest_first(filter(is_ready, slots)), *unready]
         return slots[: spec.instances]
 
-    def _may_choose_copies(self, spec: ServiceSpec) -> bool:
+    def _may_choose_instances(self, spec: ServiceSpec) -> bool:
         return spec.scale_down == SPREAD and not spec.volumes and (spec.placement == SPREAD or bool(self.loads))
 
-    def _busiest_first(self, copies: Iterable[Copy]) -> list[Copy]:
-        """A copy whose load is not known may be busy. Copies with equal loads are spread, and with GROUP_BY all are."""
+    def _busiest_first(self, instances: Iterable[Copy]) -> list[Copy]:
+        """An instance whose load is not known may be busy. Instances with equal loads are spread, and with GROUP_BY all are."""
 
-        def idleness(copy: Copy) -> float:
-            return -self.loads.get(copy.task_id, math.inf)
+        def idleness(instance: Copy) -> float:
+            return -self.loads.get(instance.task_id, math.inf)
 
-        spread = self._spread(sorted(copies, key=idleness))
+        spread = self._spread(sorted(instances, key=idleness))
         if any(rule.operator is Operator.GROUP_BY for rule in self.wanted.constraints):
             return spread
         return sorted(spread, key=idleness)
 
-    def _spread(self, copies: Iterable[Copy]) -> list[Copy]:
-        """Order copies so that every prefix is spread: zones take turns, and within a zone its hosts do."""
+    def _spread(self, instances: Iterable[Copy]) -> list[Copy]:
+        """Order instances so that every prefix is spread: zones take turns, and within a zone its hosts do."""
         names = ["zone", *(rule.name for rule in self.wanted.constraints if rule.operator is Operator.GROUP_BY)]
         turns: Counter[object] = Counter()
 
@@ -400,35 +400,35 @@ class DesiredService(ServiceCopies):
             turns[domain] += 1
             return turns[domain]
 
-        by_host = sorted(copies, key=lambda copy: next_turn(copy.agent_id))
-        return sorted(by_host, key=lambda copy: next_turn(tuple(map(self.sites[copy.agent_id].get, names))))
+        by_host = sorted(instances, key=lambda instance: next_turn(instance.agent_id))
+        return sorted(by_host, key=lambda instance: next_turn(tuple(map(self.sites[instance.agent_id].get, names))))
 
     def _resize(self) -> None:
         """Choose the wanted slots, and the version of those that are new."""
-        staying = {copy.index for copy in self.staying(self.spec)}
+        staying = {instance.index for instance in self.staying(self.spec)}
         taken = set(staying)
-        if self.spec.every_host:  # the slot of a copy that is away stays with its host
-            taken.update(copy.index for copy in self.copies.values() if copy.away is not None)
+        if self.spec.every_host:  # the slot of an instance that is away stays with its host
+            taken.update(instance.index for instance in self.instances.values() if instance.away is not None)
         free = (index for index in count() if index not in taken)
         chosen = staying | set(islice(free, self.spec.instances - len(staying)))
-        # While the desired version is in doubt, more copies must not mean more of it.
+        # While the desired version is in doubt, more instances must not mean more of it.
         is_in_doubt = not self.is_proven and (self.trial.stopped or self.trial.needs_promotion or self.trial.is_paused)
         initial_version = self.wanted
         if is_in_doubt and self.former is not None:
             initial_version = self.former
 
         last = max(chosen, default=0)
-        for index in sorted(chosen | self.copies.keys()):
-            copy = self.copies.setdefault(index, Copy(index, version=self.version))
-            before = _settings_of(copy)
-            copy.is_skipped = index < last and index not in chosen
-            if index in chosen and not copy.task_id and (index not in staying or not copy.generation):
-                copy.version = initial_version.number
-                copy.failures = 0
-                copy.not_before_us = 0
-                copy.room = None  # an added copy waits its turn
-            if not copy.generation or before != _settings_of(copy):
-                self._persist(copy)
+        for index in sorted(chosen | self.instances.keys()):
+            instance = self.instances.setdefault(index, Copy(index, version=self.version))
+            before = _settings_of(instance)
+            instance.is_skipped = index < last and index not in chosen
+            if index in chosen and not instance.task_id and (index not in staying or not instance.generation):
+                instance.version = initial_version.number
+                instance.failures = 0
+                instance.not_before_us = 0
+                instance.room = None  # an added instance waits its turn
+            if not instance.generation or before != _settings_of(instance):
+                self._persist(instance)
         self._apply_settings(self.spec)
         self._persist_desired()
 
@@ -440,46 +440,46 @@ class DesiredService(ServiceCopies):
         return bool(self.members) and (bool(self.behind) or not self.is_proven)
 
     def retry(self) -> None:
-        """Retry at once the copies that are in back-off, were abandoned, or belong to a stopped update."""
-        self._retry_now(self.copies.values())
+        """Retry at once the instances that are in back-off, were abandoned, or belong to a stopped update."""
+        self._retry_now(self.instances.values())
 
-    def _retry_now(self, copies: Iterable[Copy]) -> None:
+    def _retry_now(self, instances: Iterable[Copy]) -> None:
         self.trial = replace(self.trial, failures=0, not_before_us=0, stopped="", since_us=0, setbacks=0, failure="")
         self._persist_trial()
-        for copy in copies:
-            if copy.failures or copy.not_before_us or copy.given_up:
-                copy.failures = copy.not_before_us = 0
-                if copy.given_up:
-                    copy.given_up = ""
-                    copy.lost_hosts = ()
-                self._persist(copy)
+        for instance in instances:
+            if instance.failures or instance.not_before_us or instance.given_up:
+                instance.failures = instance.not_before_us = 0
+                if instance.given_up:
+                    instance.given_up = ""
+                    instance.lost_hosts = ()
+                self._persist(instance)
 
     def restart(self) -> None:
         """Replace every task by one of the same version, as in an update. Raises InvalidInput."""
         self._check_minimum(self.spec)
-        self.make_stale(self.copies.values())
+        self.make_stale(self.instances.values())
 
-    def make_stale(self, copies: Iterable[Copy]) -> None:
+    def make_stale(self, instances: Iterable[Copy]) -> None:
         """Like `restart`, for some slots. If the minimum forbids that, the restart fails at its deadline."""
         self.trial = replace(self.trial, most_healthy=0, ready_before=self.ready, is_rollback=False, excused=())
-        for copy in copies:
-            for holder in (copy, copy.away):
+        for instance in instances:
+            for holder in (instance, instance.away):
                 if holder is not None and holder.task_id:
                     holder.is_stale = True
-                    self._persist(copy)
+                    self._persist(instance)
         self.retry()
 
     def pause(self, is_paused: bool) -> None:
         """Hold the update, or let it go on. Raises InvalidInput if there is none."""
         if not self.behind:
-            raise InvalidInput(f"{self.spec.name} has no copy left to update; see: mesos-actor service list")
+            raise InvalidInput(f"{self.spec.name} has no instance left to update; see: mesos-actor service list")
         self.trial.is_paused = is_paused
         self._persist_trial()
 
 
-def _settings_of(copy: Copy) -> tuple[object, ...]:
-    """What a change of the number of copies may change in a slot."""
-    return copy.is_skipped, copy.version, copy.failures, copy.not_before_us, copy.room
+def _settings_of(instance: Copy) -> tuple[object, ...]:
+    """What a change of the number of instances may change in a slot."""
+    return instance.is_skipped, instance.version, instance.failures, instance.not_before_us, instance.room
 
 
 def differences(old: ServiceSpec, new: ServiceSpec) -> list[tuple[str, Any, Any]]:

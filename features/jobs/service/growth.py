@@ -1,7 +1,7 @@
-"""Gets what a new version needs in addition on a volume's host, before an update stops the copy there. Pure.
+"""Gets what a new version needs in addition on a volume's host, before an update stops the instance there. Pure.
 
 The service asks for an offer of the difference, so quotas and turns apply as to any replacement. What was offered is
-then kept as `Copy.growth`, until the copy's next task is launched.
+then kept as `Copy.growth`, until the instance's next task is launched.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from mesos_actor.actors.constraints import Constraint, first_unmet, parse_constraint
 from mesos_actor.features.jobs.placement import fill
-from mesos_actor.features.jobs.service.copies import Copy, Growth
+from mesos_actor.features.jobs.service.instances import Copy, Growth
 from mesos_actor.features.jobs.service.demands import MAX_DEMAND_HOMES
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.protocol.ids import Role
@@ -23,7 +23,7 @@ SMALLEST = Resources.of(disk=1)
 
 
 class _Need(NamedTuple):
-    copy: Copy
+    instance: Copy
     scalars: Resources
     fixed_ports: list[int]
     picked_ports: int
@@ -33,75 +33,75 @@ class _Need(NamedTuple):
         return self.scalars + port_resources(self.fixed_ports)
 
 
-class GrowingCopies:
-    """The copies that the update would stop next, and for whose new version no room has been offered yet."""
+class GrowingInstances:
+    """The instances that the update would stop next, and for whose new version no room has been offered yet."""
 
     def __init__(self, state: ServiceState) -> None:
         self._state = state
         self._needs: list[_Need] = []
-        #: index -> the constraint that the copy's host has failed at its last offer, and in which version
+        #: index -> the constraint that the instance's host has failed at its last offer, and in which version
         self._unmet: dict[int, tuple[int, str]] = {}
 
     def begin_step(self) -> None:
         """Call this before each step of the update."""
         self._needs = []
 
-    def require_for(self, copy: Copy) -> str:
-        """Ask for the room that the copy lacks for the new version. Returns what is awaited; empty if nothing is."""
+    def require_for(self, instance: Copy) -> str:
+        """Ask for the room that the instance lacks for the new version. Returns what is awaited; empty if nothing is."""
         state = self._state
-        if not state.spec.uses_volumes or state.growth_of(copy) is not None:
+        if not state.spec.uses_volumes or state.growth_of(instance) is not None:
             return ""
-        need = self._need_of(copy)
+        need = self._need_of(instance)
         if need is None:
             return ""
 
         self._needs.append(need)
-        version, unmet = self._unmet.get(copy.index, (state.version, ""))
+        version, unmet = self._unmet.get(instance.index, (state.version, ""))
         if unmet and version == state.version:
-            return f"{copy.task_id} could not start again on its volume's host: {unmet}; move the volume first"
+            return f"{instance.task_id} could not start again on its volume's host: {unmet}; move the volume first"
 
         lacking = [f"port {number}" for number in need.fixed_ports]
         if need.scalars is not SMALLEST:
             lacking.append(f"a further {need.scalars.with_units()}")
         return (
-            f"{copy.task_id} runs on until its volume's host has {' and '.join(lacking) or 'room'} for the new "
+            f"{instance.task_id} runs on until its volume's host has {' and '.join(lacking) or 'room'} for the new "
             "version; make room there, or move the volume"
         )
 
-    def _need_of(self, copy: Copy) -> _Need | None:
+    def _need_of(self, instance: Copy) -> _Need | None:
         new = self._state.wanted
-        old = self._state.version_for(copy)
-        scalars = new.resources.without(copy.last_size or old.resources)
-        scalars = scalars.without(self._state.kept_for_rollback(copy))
+        old = self._state.version_for(instance)
+        scalars = new.resources.without(instance.last_size or old.resources)
+        scalars = scalars.without(self._state.kept_for_rollback(instance))
         sizes_milli = {table.name: table.size_milli for table in old.spec.volumes}
         for table in new.spec.volumes:
             added_milli = table.size_milli - sizes_milli.get(table.name, 0)
             if added_milli > 0 and not table.disk:
                 scalars += Resources((Resource("disk", added_milli),))
 
-        fixed_ports = sorted(set(new.spec.fixed_ports()).difference(copy.ports, old.spec.fixed_ports()))
+        fixed_ports = sorted(set(new.spec.fixed_ports()).difference(instance.ports, old.spec.fixed_ports()))
         picked_ports = max(0, new.spec.picked_ports - old.spec.picked_ports)
         if not (scalars or fixed_ports or picked_ports) and set(new.constraints) <= set(old.constraints):
             return None
-        return _Need(copy, scalars or SMALLEST, fixed_ports, picked_ports)
+        return _Need(instance, scalars or SMALLEST, fixed_ports, picked_ports)
 
     def demands(self) -> Iterator[tuple[Demand, Sequence[Constraint]]]:
         """Yield the demands for what is awaited, each with its constraints."""
         role = Role(self._state.spec.role)
         for need in self._needs[:MAX_DEMAND_HOMES]:
             demand = Demand(role, need.shape, 1, picked_ports=need.picked_ports, is_replacement=True)
-            yield demand, (parse_constraint(f"agent=={need.copy.agent_id}"),)
+            yield demand, (parse_constraint(f"agent=={need.instance.agent_id}"),)
 
     def apply_offer(self, offer: Offer) -> bool:
         """Keep the awaited room that is in an offer which no task takes. Returns whether there is any."""
         state = self._state
         free = offer.resources
-        for need in [need for need in self._needs if need.copy.agent_id == offer.agent_id]:
+        for need in [need for need in self._needs if need.instance.agent_id == offer.agent_id]:
             unmet = first_unmet(state.wanted.constraints, offer)
-            self._unmet[need.copy.index] = (state.version, unmet or "")
+            self._unmet[need.instance.index] = (state.version, unmet or "")
             bundles, rest = fill(free, need.scalars, need.picked_ports, 1, need.fixed_ports)
             if bundles and not unmet:
                 free = rest
                 self._needs.remove(need)
-                state.set_growth(need.copy, Growth(state.version, offer.agent_id, need.shape))
+                state.set_growth(need.instance, Growth(state.version, offer.agent_id, need.shape))
         return free is not offer.resources

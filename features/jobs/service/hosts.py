@@ -1,6 +1,6 @@
 """The hosts that a service with `every_host` belongs on. Pure. (Kubernetes: DaemonSet; Nomad: system jobs)
 
-Offers cannot tell: a full host makes none, and it should show as a missing copy. So the scheduler lists the agents.
+Offers cannot tell: a full host makes none, and it should show as a missing instance. So the scheduler lists the agents.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ class MatchingHosts:
     def apply_rows(
         self, result: QueryResult, constraints: Sequence[Constraint], occupied: Collection[AgentId]
     ) -> dict[AgentId, bool] | None:
-        """Take in a page. After the last, returns the agents that should have a copy, and whether each takes new
-        tasks. One that does not counts only while it has a copy."""
+        """Take in a page. After the last, returns the agents that should have an instance, and whether each takes new
+        tasks. One that does not counts only while it has an instance."""
         if result.operation_id != f"hosts-{self.after}":
             return None
 

@@ -1,6 +1,6 @@
-"""The stable identities of the copies with volumes: a copy's number, host and ports outlive its tasks. Pure.
+"""The stable identities of the instances with volumes: an instance's number, host and ports outlive its tasks. Pure.
 
-A store's members write each other's addresses to their disks. So a copy that has run waits for its own ports instead of
+A store's members write each other's addresses to their disks. So an instance that has run waits for its own ports instead of
 taking others. An identity is persisted before the launch that uses it. The leader lists the identities as `N.NAME` and
 `all.NAME`, and keeps their ports from other jobs.
 """
@@ -25,8 +25,8 @@ from mesos_actor.protocol.resources.bundle import Resources, port_resources
 _KEY = "identity/"
 
 
-class CopyIdentities:
-    """An identity stays until its copy is placed elsewhere, so that the peers can restart while its host is gone."""
+class InstanceIdentities:
+    """An identity stays until its instance is placed elsewhere, so that the peers can restart while its host is gone."""
 
     def __init__(self, state: ServiceState, kept: Mapping[str, bytes], persist: Callable[[str, bytes | None], None]):
         self._state = state
@@ -44,7 +44,7 @@ class CopyIdentities:
         return Identities(members, scaled_away, is_complete=len(members) == len(state.members) or not is_new)
 
     def choose_ports(self, index: int, spec: ServiceSpec, agent_id: AgentId, free: Resources) -> tuple[int, ...]:
-        """Return the values of PORT0, PORT1, ... for the copy's next task. Raises InvalidInput if `free` lacks some."""
+        """Return the values of PORT0, PORT1, ... for the instance's next task. Raises InvalidInput if `free` lacks some."""
         own = self._identity_on(agent_id, index)
         neighbours = (other for other in self._identities.values() if other.agent_id == agent_id and other is not own)
         available = set(port_numbers(free)).difference(*(other.port_numbers() for other in neighbours))
@@ -78,12 +78,12 @@ class CopyIdentities:
         self._store(replace(identity, host=host_of(offer.agent_address)))
 
     def note_running(self, index: int) -> None:
-        """From now on, the copy's peers may have its address on their disks."""
+        """From now on, the instance's peers may have its address on their disks."""
         if index in self._identities:
             self._store(replace(self._identities[index], is_settled=True))
 
     def _identity_on(self, agent_id: AgentId, index: int) -> Identity:
-        """On another host, the copy only prefers the ports that it has had."""
+        """On another host, the instance only prefers the ports that it has had."""
         identity = self._identities.get(index, Identity(index, agent_id))
         if identity.agent_id == agent_id:
             return identity

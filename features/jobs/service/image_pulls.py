@@ -1,4 +1,4 @@
-"""Gets the new images onto a copy's host before a `stop-first` update stops that copy. Pure.
+"""Gets the new images onto an instance's host before a `stop-first` update stops that instance. Pure.
 
 Nothing is stored. A restarted scheduler asks again, and a host that has the image answers at once.
 """
@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesos_actor.features.jobs.service.copies import Copy
+from mesos_actor.features.jobs.service.instances import Copy
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId
@@ -43,7 +43,7 @@ class _Pull(msgspec.Struct):
 
 
 class ImagePulls:
-    """The pulls for the copies that the update would stop next."""
+    """The pulls for the instances that the update would stop next."""
 
     def __init__(self, state: ServiceState) -> None:
         self._state = state
@@ -56,21 +56,21 @@ class ImagePulls:
         self._earlier = self._pulls
         self._pulls = {}
 
-    def require_for(self, copy: Copy) -> str:
-        """Ask for the new images on the copy's host. Returns what is still awaited; empty if nothing is."""
+    def require_for(self, instance: Copy) -> str:
+        """Ask for the new images on the instance's host. Returns what is still awaited; empty if nothing is."""
         awaited = ""
-        for image in self._new_images(copy):
-            key = (copy.agent_id, image)
+        for image in self._new_images(instance):
+            key = (instance.agent_id, image)
             pull = self._pulls.setdefault(key, self._earlier.get(key) or _Pull())
             if not pull.is_done:
                 activity = pull.progress or f"pulling {image.container.image}"
-                awaited = pull.error or f"the host of {copy.task_id} is {activity}"
+                awaited = pull.error or f"the host of {instance.task_id} is {activity}"
         return awaited
 
-    def _new_images(self, copy: Copy) -> list[_Image]:
-        running = self._state.version_for(copy)
+    def _new_images(self, instance: Copy) -> list[_Image]:
+        running = self._state.version_for(instance)
         held = []
-        if running.number == copy.version:
+        if running.number == instance.version:
             held = [image for image in _images_of(running) if image.container.pull != "always"]
         return [image for image in _images_of(self._state.wanted) if image not in held]
 
@@ -100,7 +100,7 @@ class ImagePulls:
         if result.ok or moves_elsewhere:
             pull.is_done = True
         elif result.reason in ("failed", "unsupported"):
-            cause = result.text or "the host of the copy runs no such images"
+            cause = result.text or "the host of the instance runs no such images"
             pull.error = f"the image cannot be pulled: {cause}"
             pull.ask_at_us = now_us + self._state.backoff(pull.failures + 1)
             pull.failures += 1

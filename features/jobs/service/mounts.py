@@ -1,6 +1,6 @@
 """Finds the hosts of the volumes in a service's `mounts`. Pure.
 
-Nothing is stored, and the scheduler keeps asking. So the copies wait for a volume that does not exist yet, and follow
+Nothing is stored, and the scheduler keeps asking. So the instances wait for a volume that does not exist yet, and follow
 one that is moved or restored to another host.
 """
 
@@ -58,13 +58,13 @@ class ServiceMounts:
         return self.homes[volume_id] != before
 
     def obstacle(self, version: Version, own_home: AgentId | None) -> str:
-        """Why no host has all volumes of a copy whose own are on `own_home`; empty if one has."""
+        """Why no host has all volumes of an instance whose own are on `own_home`; empty if one has."""
         home = own_home
         for volume_id in (mount.volume_id for mount in version.borrowed):
             found = self.homes.get(volume_id)
             if not found:
                 return self._errors.get(volume_id) or f"no host has reported the volume {volume_id} yet"
             if home and found != home:
-                return f"{volume_id} is not on the host of the copy's other volumes; move them together"
+                return f"{volume_id} is not on the host of the instance's other volumes; move them together"
             home = found
         return ""

@@ -1,6 +1,6 @@
-"""Distributes a service's missing copies over offers. Pure.
+"""Distributes a service's missing instances over offers. Pure.
 
-A successor ignores the task that it replaces, so a service with one copy on every host can still be updated. Tasks of
+A successor ignores the task that it replaces, so a service with one instance on every host can still be updated. Tasks of
 a version with other constraints are ignored too, so an update can always reach the new constraints.
 """
 
@@ -14,7 +14,7 @@ from mesos_actor.actors.constraints import Constraint, Site, site_of
 from mesos_actor.actors.reservations.plans import creation
 from mesos_actor.features.jobs.placement import lowest_ports, named_ports, take_from
 from mesos_actor.features.jobs.scoring import SPREAD, Placement, has_zone
-from mesos_actor.features.jobs.service.copies import Copy
+from mesos_actor.features.jobs.service.instances import Copy
 from mesos_actor.features.jobs.service.state import Missing, ServiceState
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.protocol.errors import InvalidInput
@@ -22,21 +22,21 @@ from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import Offer
 
 SPREAD_WAIT_US = 2_000_000
-"""How long missing copies wait for agents that are on offer to other frameworks."""
+"""How long missing instances wait for agents that are on offer to other frameworks."""
 MAX_ROUNDS = 8
 """The successors of a service without relations are placed in at most so many rounds."""
 
 
 class SpreadWait:
-    """Limits the copies on one agent for a short time. Services that ask together get one agent each at first, and
-    would put all their copies there. (Delay scheduling: Zaharia et al., EuroSys 2010)"""
+    """Limits the instances on one agent for a short time. Services that ask together get one agent each at first, and
+    would put all their instances there. (Delay scheduling: Zaharia et al., EuroSys 2010)"""
 
     def __init__(self) -> None:
         self.until_us = 0
         self._agents = 0
 
     def max_per_agent(self, state: ServiceState, offers: Sequence[Offer], now_us: int) -> int:
-        """Return an agent's even share of the copies during the wait, otherwise 0. Contention starts the wait."""
+        """Return an agent's even share of the instances during the wait, otherwise 0. Contention starts the wait."""
         contended = max((offer.contended_agents for offer in offers), default=0)
         # The room that workers get together with their driver is offered only once.
         if contended and state.spec.placement == SPREAD and not state.spec.parent:
@@ -48,10 +48,10 @@ class SpreadWait:
         return math.ceil(state.spec.instances / self._agents)
 
 
-class CopyCounts:
-    """Where the copies are, for each set of constraints. Only slots that have changed are counted again.
+class InstanceCounts:
+    """Where the instances are, for each set of constraints. Only slots that have changed are counted again.
 
-    `homes` are the agents that copies with a volume return to.
+    `homes` are the agents that instances with a volume return to.
     """
 
     def __init__(self, state: ServiceState, homes: Mapping[int, AgentId]) -> None:
@@ -60,11 +60,11 @@ class CopyCounts:
         self._placements: dict[tuple[Constraint, ...], Placement] = {}
         #: The versions for which the counts hold; None: count again.
         self._basis: object = None
-        #: The sites at which copies were counted.
+        #: The sites at which instances were counted.
         self._counted: dict[AgentId, Site] = {}
 
     def remember_site(self, offer: Offer) -> None:
-        """Remember the site of an offer. If copies were counted at another for that agent, all are counted again."""
+        """Remember the site of an offer. If instances were counted at another for that agent, all are counted again."""
         self.state.sites.note(offer)
         site = self.state.sites[offer.agent_id]
         if self._counted.get(offer.agent_id, site) != site:
@@ -87,15 +87,15 @@ class CopyCounts:
         """The counts for this version, under the keys `SLOT.0` and `SLOT.1`: a slot has a task and a successor."""
         if version.constraints not in self._placements:
             self._placements[version.constraints] = Placement(version.constraints, self.state.spec.placement)
-            self._count(self._placements[version.constraints], version.constraints, self.state.copies)
+            self._count(self._placements[version.constraints], version.constraints, self.state.instances)
         return self._placements[version.constraints]
 
-    def is_far_enough(self, copy: Copy, agent_id: AgentId) -> bool:
+    def is_far_enough(self, instance: Copy, agent_id: AgentId) -> bool:
         """Whether a task of this slot on the agent would keep the distances to the tasks of the other slots."""
         self.refresh()
-        placement = self.of(self.state.version_for(copy))
-        placement.remove(f"{copy.index}.0")
-        self.state.uncounted.add(copy.index)
+        placement = self.of(self.state.version_for(instance))
+        placement.remove(f"{instance.index}.0")
+        self.state.uncounted.add(instance.index)
         return placement.has_room_at(self.state.sites[agent_id])
 
     def _count(self, placement: Placement, constraints: tuple[Constraint, ...], indexes: Iterable[int]) -> None:
@@ -105,7 +105,7 @@ class CopyCounts:
         attributes = [relation.name for relation in placement.relations]
 
         for index in indexes:
-            agents = self._agents_of(state.copies[index], ignored_versions)
+            agents = self._agents_of(state.instances[index], ignored_versions)
             sites = {agent_id: state.sites[agent_id] for agent_id in agents}
             self._counted.update(sites)
 
@@ -115,26 +115,26 @@ class CopyCounts:
             for number, site in enumerate(countable):
                 placement.add(f"{index}.{number}", site)
 
-    def _agents_of(self, copy: Copy, ignored_versions: Sequence[int]) -> Iterator[AgentId]:
+    def _agents_of(self, instance: Copy, ignored_versions: Sequence[int]) -> Iterator[AgentId]:
         """Yield the agent of the slot's task, or else of its volume; and that of its successor."""
-        agent_id: AgentId | None = copy.agent_id
-        if not agent_id and copy.index in self.state.members:
-            agent_id = self._homes.get(copy.index)
-        if agent_id and copy.version not in ignored_versions:
+        agent_id: AgentId | None = instance.agent_id
+        if not agent_id and instance.index in self.state.members:
+            agent_id = self._homes.get(instance.index)
+        if agent_id and instance.version not in ignored_versions:
             yield agent_id
 
-        if copy.successor and copy.successor.agent_id and self.state.version not in ignored_versions:
-            yield copy.successor.agent_id
+        if instance.successor and instance.successor.agent_id and self.state.version not in ignored_versions:
+            yield instance.successor.agent_id
 
 
 class ServicePlan:
-    """For each offer, the copies to launch there (`shares`), and the constraint that excludes more (`refusals`)."""
+    """For each offer, the instances to launch there (`shares`), and the constraint that excludes more (`refusals`)."""
 
     def __init__(
-        self, counts: CopyCounts, offers: Sequence[Offer], max_per_agent: int, missing: Sequence[Missing]
+        self, counts: InstanceCounts, offers: Sequence[Offer], max_per_agent: int, missing: Sequence[Missing]
     ) -> None:
         self._max_per_agent = max_per_agent
-        #: the indexes of the offers that `max_per_agent` has kept a copy from
+        #: the indexes of the offers that `max_per_agent` has kept an instance from
         self.deferred: set[int] = set()
         self.shares: list[list[Missing]] = [[] for _ in offers]
         self.refusals = [""] * len(offers)
@@ -144,7 +144,7 @@ class ServicePlan:
         counts.refresh()
         for group in missing:
             self._plan(group, counts.of(group.version))
-            counts.state.uncounted.update(copy.index for copy in group.copies)  # what is planned may not be launched
+            counts.state.uncounted.update(instance.index for instance in group.instances)  # what is planned may not be launched
 
     def _reserve_in_offer(self, placement: Placement, reserve: Callable[[int], bool], position: int) -> bool:
         if 0 < self._max_per_agent <= placement.count_on(self._offers[position].agent_id):
@@ -153,7 +153,7 @@ class ServicePlan:
         return reserve(position)
 
     def _reserve(self, version: Version, position: int) -> bool:
-        """Take the resources of one copy, with the disk of its new volumes, from an offer if they fit."""
+        """Take the resources of one instance, with the disk of its new volumes, from an offer if they fit."""
         refusal = version.mount_refusal(self._offers[position])
         if refusal:
             self.refusals[position] = refusal
@@ -180,25 +180,25 @@ class ServicePlan:
             self.refusals[position] = "the host has too few free ports"
         return False
 
-    def _match(self, copies: list[Copy], positions: list[int]) -> list[tuple[Copy, int]]:
-        """Give each of the chosen offers to a copy, if possible to one whose room is on that host. If another copy took
+    def _match(self, instances: list[Copy], positions: list[int]) -> list[tuple[Copy, int]]:
+        """Give each of the chosen offers to an instance, if possible to one whose room is on that host. If another instance took
         that room, the master would free the other's room for the queue, and keep one that is in use."""
         owners: dict[AgentId, list[Copy]] = {}
-        for copy in reversed(copies):
-            if copy.room is not None:
-                owners.setdefault(copy.room.agent_id, []).append(copy)
+        for instance in reversed(instances):
+            if instance.room is not None:
+                owners.setdefault(instance.room.agent_id, []).append(instance)
 
         matched: dict[int, tuple[Copy, int]] = {}
         elsewhere = []
         for position in positions:
             at_home = owners.get(self._offers[position].agent_id)
             if at_home:
-                copy = at_home.pop()
-                matched[copy.index] = (copy, position)
+                instance = at_home.pop()
+                matched[instance.index] = (instance, position)
             else:
                 elsewhere.append(position)
 
-        others = (copy for copy in copies if copy.index not in matched)
+        others = (instance for instance in instances if instance.index not in matched)
         return [*matched.values(), *zip(others, elsewhere, strict=False)]
 
     def _plan(self, missing: Missing, placement: Placement) -> None:
@@ -208,23 +208,23 @@ class ServicePlan:
 
         # Empty slots are placed together. Successors go one at a time, because each ignores the task that it replaces.
         # But each round ranks all offers, so many successors share a few rounds unless a relation needs exact counts.
-        rounds = [[copy for copy in missing.copies if copy.successor is None]]
-        successors = [copy for copy in missing.copies if copy.successor is not None]
+        rounds = [[instance for instance in missing.instances if instance.successor is None]]
+        successors = [instance for instance in missing.instances if instance.successor is not None]
         size = 1 if placement.relations else 1 + len(successors) // MAX_ROUNDS
         rounds += (successors[first : first + size] for first in range(0, len(successors), size))
         chosen: dict[int, list[Copy]] = {}
-        for copies in filter(None, rounds):
-            key = f"{copies[0].index}.0"
+        for instances in filter(None, rounds):
+            key = f"{instances[0].index}.0"
             present_site = placement.remove(key)
-            positions = placement.choose(offers, len(copies), take)
-            for copy, position in self._match(copies, positions):
+            positions = placement.choose(offers, len(instances), take)
+            for instance, position in self._match(instances, positions):
                 site = site_of(offers[position])
-                chosen.setdefault(position, []).append(copy)
-                placement.add(f"{copy.index}.{int(copy.successor is not None)}", site)
+                chosen.setdefault(position, []).append(instance)
+                placement.add(f"{instance.index}.{int(instance.successor is not None)}", site)
                 if present_site is not None and present_site["agent"] == site["agent"]:
                     present_site = None  # a slot counts only once on an agent
 
-            if present_site is not None and (copies[0].successor is not None or not positions):
+            if present_site is not None and (instances[0].successor is not None or not positions):
                 placement.add(key, present_site)
             if not positions and not placement.relations and not self.deferred:
                 break  # the offers are used up
@@ -232,6 +232,6 @@ class ServicePlan:
         for position, offer in enumerate(offers):
             self.refusals[position] = self.refusals[position] or placement.refusal(offer) or ""
             if position in chosen:
-                self.shares[position].append(missing._replace(copies=chosen[position]))
+                self.shares[position].append(missing._replace(instances=chosen[position]))
                 if placement.relations or has_zone(offer):
                     self._counts.remember_site(offer)

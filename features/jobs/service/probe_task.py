@@ -1,6 +1,6 @@
-"""The small idle task in which a service that may have no copy runs the command of its table `scale`. Pure.
+"""The small idle task in which a service that may have no instance runs the command of its table `scale`. Pure.
 
-It has the copies' user, image, files, variables and secrets, and counts towards the same quota. Its id is like that of
+It has the instances' user, image, files, variables and secrets, and counts towards the same quota. Its id is like that of
 a sidecar, so it is no endpoint, and `logs` and `exec` pass it over.
 """
 
@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.service.copies import Kills, ServiceCopies, is_over, is_own_fault, is_refused
+from mesos_actor.features.jobs.service.instances import Kills, ServiceInstances, is_over, is_own_fault, is_refused
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.features.jobs.specs.services import ServiceSpec
 from mesos_actor.protocol.ids import AgentId, TaskId
@@ -61,7 +61,7 @@ def _idle_spec(spec: ServiceSpec) -> ServiceSpec:
 class ProbeTask:
     """Keeps one task of the desired version, as long as the service needs it."""
 
-    def __init__(self, state: ServiceCopies, kept: Mapping[str, bytes], persist: Callable[[str, bytes], None]) -> None:
+    def __init__(self, state: ServiceInstances, kept: Mapping[str, bytes], persist: Callable[[str, bytes], None]) -> None:
         self._state = state
         self._persist = persist
         self._record = _Record()

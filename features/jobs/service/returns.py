@@ -1,6 +1,6 @@
-"""Takes back the copies with which an unreachable host returns. Pure.
+"""Takes back the instances with which an unreachable host returns. Pure.
 
-When a host becomes unreachable, its copies leave their slots, and the slots ask for room elsewhere. But each slot keeps
+When a host becomes unreachable, its instances leave their slots, and the slots ask for room elsewhere. But each slot keeps
 its last task as `away` until another has started. If the host returns before that, the task is the slot's own again.
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from mesos_actor.features.jobs.lost_hosts import without_host
-from mesos_actor.features.jobs.service.copies import Copy, Successor, holder_of, move_task
+from mesos_actor.features.jobs.service.instances import Copy, Successor, holder_of, move_task
 from mesos_actor.features.jobs.service.drain import MovableService
 from mesos_actor.features.jobs.service.state import part_of
 from mesos_actor.features.jobs.service.version import MAIN
@@ -19,53 +19,53 @@ from mesos_actor.protocol.task_state import TaskState, must_be_killed
 
 
 class ReturningService(MovableService):
-    """The state of a service, including the copies that are away."""
+    """The state of a service, including the instances that are away."""
 
     def away(self) -> Iterator[Copy | Successor]:
         """Yield the tasks whose hosts are unreachable, and which nothing has replaced."""
-        for copy in self.copies.values():
-            yield from _away_from(copy)
+        for instance in self.instances.values():
+            yield from _away_from(instance)
 
     def on_ephemeral_hosts(self) -> list[TaskId]:
         """The tasks that run on ephemeral hosts, or may still run there."""
-        present = (holder_of(copy, task_id) for task_id, copy in self.by_task.items())
+        present = (holder_of(instance, task_id) for task_id, instance in self.by_task.items())
         holders = (*present, *self.moving.values(), *self.away())
         return [holder.task_id for holder in holders if holder.is_host_ephemeral]
 
     def doubt_all(self) -> dict[TaskId, AgentId]:
-        """Also doubt that the copies are still away. Their slots launch nothing until the leader has said so."""
+        """Also doubt that the instances are still away. Their slots launch nothing until the leader has said so."""
         away = {holder.task_id: holder.agent_id for holder in self.away()}
         tasks = super().doubt_all() | away
         self.unconfirmed.update(away)
         return tasks
 
     def empty_slots(self, now_us: int) -> list[Copy]:
-        return [copy for copy in super().empty_slots(now_us) if self._may_fill(copy)]
+        return [instance for instance in super().empty_slots(now_us) if self._may_fill(instance)]
 
-    def _may_fill(self, copy: Copy) -> bool:
-        if copy.away is None:
+    def _may_fill(self, instance: Copy) -> bool:
+        if instance.away is None:
             return True
-        return not self.spec.every_host and copy.away.task_id not in self.unconfirmed
+        return not self.spec.every_host and instance.away.task_id not in self.unconfirmed
 
     def slot_awaiting(self, task_id: TaskId) -> Copy | None:
         """Return the slot from which this task, or the main task of this sidecar, is away."""
         main_id, _ = part_of(task_id)
         index = main_id.removeprefix(f"{self.spec.name}.").partition(".")[0]
-        copy = self.copies.get(int(index)) if index.isdecimal() else None
-        if copy is not None and any(holder.task_id == main_id for holder in _away_from(copy)):
-            return copy
+        instance = self.instances.get(int(index)) if index.isdecimal() else None
+        if instance is not None and any(holder.task_id == main_id for holder in _away_from(instance)):
+            return instance
         return None
 
     def apply_status(self, status: Status, now_us: int) -> bool:
         """Also give up the task that is away from a slot whose new task has started."""
-        copy = self.by_task.get(status.task_id)
+        instance = self.by_task.get(status.task_id)
         has_started = status.state is TaskState.RUNNING
-        if has_started and copy is not None and copy.task_id == status.task_id and copy.away is not None:
-            copy.away = None
-            self._persist(copy)
+        if has_started and instance is not None and instance.task_id == status.task_id and instance.away is not None:
+            instance.away = None
+            self._persist(instance)
         return super().apply_status(status, now_us)
 
-    def apply_return(self, copy: Copy, status: Status, is_welcome: bool) -> None:
+    def apply_return(self, instance: Copy, status: Status, is_welcome: bool) -> None:
         """Process the news of a task that is away from this slot, before `apply_status`.
 
         A task that still runs gets its place back, if the service wants that place and the task `is_welcome` on its
@@ -77,51 +77,51 @@ class ReturningService(MovableService):
             return
 
         is_wanted = is_alive and is_welcome and not self.removing
-        if copy.away is not None and copy.away.task_id == task_id:
-            if copy.task_id and (status.state is not TaskState.RUNNING or status.healthy is False):
+        if instance.away is not None and instance.away.task_id == task_id:
+            if instance.task_id and (status.state is not TaskState.RUNNING or status.healthy is False):
                 is_wanted = False  # the replacement that is on its way promises more
-            self._return_copy(copy, copy.away, is_wanted)
-        elif copy.successor is not None and copy.successor.away is not None:
-            self._return_successor(copy, copy.successor, copy.successor.away, is_wanted)
-        self._persist(copy)
+            self._return_instance(instance, instance.away, is_wanted)
+        elif instance.successor is not None and instance.successor.away is not None:
+            self._return_successor(instance, instance.successor, instance.successor.away, is_wanted)
+        self._persist(instance)
 
-    def _return_copy(self, copy: Copy, away: Copy, is_wanted: bool) -> None:
-        copy.away = None
-        is_emptied = copy.successor is not None and copy.successor.is_alone
-        if not is_wanted or is_emptied or not (copy.index in self.members or self.spec.every_host):
+    def _return_instance(self, instance: Copy, away: Copy, is_wanted: bool) -> None:
+        instance.away = None
+        is_emptied = instance.successor is not None and instance.successor.is_alone
+        if not is_wanted or is_emptied or not (instance.index in self.members or self.spec.every_host):
             return
 
-        if copy.task_id:
-            self._remove_and_kill(copy, copy.task_id, copy.agent_id)
-            copy.ending = False
+        if instance.task_id:
+            self._remove_and_kill(instance, instance.task_id, instance.agent_id)
+            instance.ending = False
         self.lost.pop(away.task_id, None)
-        move_task(away, copy)
-        copy.failures = away.failures
-        copy.lost_hosts = without_host(copy.lost_hosts, copy.agent_id)
-        copy.given_up = ""
-        self.by_task[copy.task_id] = copy
+        move_task(away, instance)
+        instance.failures = away.failures
+        instance.lost_hosts = without_host(instance.lost_hosts, instance.agent_id)
+        instance.given_up = ""
+        self.by_task[instance.task_id] = instance
         if self.spec.every_host:
-            self._cover_returned_host(copy)
+            self._cover_returned_host(instance)
 
-    def _cover_returned_host(self, copy: Copy) -> None:
+    def _cover_returned_host(self, instance: Copy) -> None:
         """The service has scaled down when the host left the list of agents."""
-        self.hosts.add(copy.agent_id)
-        if copy.index not in self.members:
-            self.members.add(copy.index)
+        self.hosts.add(instance.agent_id)
+        if instance.index not in self.members:
+            self.members.add(instance.index)
             self.set_instances(len(self.members))
 
-    def _return_successor(self, copy: Copy, waiting: Successor, away: Successor, is_wanted: bool) -> None:
+    def _return_successor(self, instance: Copy, waiting: Successor, away: Successor, is_wanted: bool) -> None:
         waiting.away = None
         if not is_wanted:
             return
 
-        copy.successor = away
-        self.by_task[away.task_id] = copy
+        instance.successor = away
+        self.by_task[away.task_id] = instance
         self.trial.failures = max(0, self.trial.failures - 1)  # the loss was not the new version's fault
         self._persist_trial()
 
 
-def _away_from(copy: Copy) -> Iterator[Copy | Successor]:
-    for holder in (copy, copy.successor):
+def _away_from(instance: Copy) -> Iterator[Copy | Successor]:
+    for holder in (instance, instance.successor):
         if holder is not None and holder.away is not None:
             yield holder.away

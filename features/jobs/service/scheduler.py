@@ -1,4 +1,4 @@
-"""The built-in service scheduler: an ordinary framework that keeps N copies of one task running.
+"""The built-in service scheduler: an ordinary framework that keeps N instances of one task running.
 
 It answers an instruction with the service's resulting state. Only `Plan` and `History` have replies of their own.
 """
@@ -17,14 +17,14 @@ from mesos_actor.actors.constraints import with_constraints
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S
 from mesos_actor.features.jobs.placement import HostPorts
 from mesos_actor.features.jobs.service.autoscaler import Autoscaler, Reading
-from mesos_actor.features.jobs.service.copies import Copy, is_over
+from mesos_actor.features.jobs.service.instances import Copy, is_over
 from mesos_actor.features.jobs.service.demands import ServiceDemands
 from mesos_actor.features.jobs.service.desired import differences
-from mesos_actor.features.jobs.service.growth import GrowingCopies
+from mesos_actor.features.jobs.service.growth import GrowingInstances
 from mesos_actor.features.jobs.service.hosts import MatchingHosts
 from mesos_actor.features.jobs.service.image_pulls import POLL_US, PULL, ImagePulls
 from mesos_actor.features.jobs.service.mounts import QUERY, ServiceMounts
-from mesos_actor.features.jobs.service.plan import CopyCounts, ServicePlan, SpreadWait
+from mesos_actor.features.jobs.service.plan import InstanceCounts, ServicePlan, SpreadWait
 from mesos_actor.features.jobs.service.probe_task import ProbeTask
 from mesos_actor.features.jobs.service.refusals import RefusedVersions
 from mesos_actor.features.jobs.service.returns import ReturningService
@@ -57,11 +57,11 @@ _OWNER = "owner"
 """The record that names who owned the service when a definition was last applied."""
 _SAMPLE = "sample-"
 VOLUME_REFUSE_S = 300
-"""For an offer that lacks a copy's volume. A refusal does not cover a larger offer, which has the volume."""
+"""For an offer that lacks an instance's volume. A refusal does not cover a larger offer, which has the volume."""
 MAX_REFUSE_S = 20
 """For any other offer that the leader has made in vain, as when it cannot know where a volume may be."""
 TOGETHER_US = 10_000
-"""Copies that end within this interval are handled together."""
+"""Instances that end within this interval are handled together."""
 
 
 class _SlowStop(msgspec.Struct, frozen=True):
@@ -70,7 +70,7 @@ class _SlowStop(msgspec.Struct, frozen=True):
 
 
 def _can_change_volumes(old: ServiceSpec, new: ServiceSpec) -> bool:
-    """Whether a volume remains by which each copy finds its host, and none would move to another disk."""
+    """Whether a volume remains by which each instance finds its host, and none would move to another disk."""
     disks = {volume.name: volume.disk for volume in old.volumes}
     remaining = [volume for volume in new.volumes if volume.name in disks]
     if not remaining:
@@ -96,7 +96,7 @@ class Service(BuiltInFramework):
         self.labels = {"mesos-actor/kind": "service"}
         if spec.parent:
             self.labels = {**self.labels, PARENT_LABEL: spec.parent}
-        #: The last declared demand, as (version number, missing copies). None: declare it again.
+        #: The last declared demand, as (version number, missing instances). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
         self._declared_demands: list[Demand] = []
         #: When the first offer was declined since the last change of the demand or of a task; 0 if none was.
@@ -128,12 +128,12 @@ class Service(BuiltInFramework):
         self.edits = TemplateEdits(self.state)
         #: The last task that outlasted its `kill_grace` since the service was last changed, and that grace.
         self._slow_stop = msgspec.json.decode(kept.get(_SLOW_STOP, b"null"), type=_SlowStop | None)
-        self.growing = GrowingCopies(self.state)
+        self.growing = GrowingInstances(self.state)
         self.permits = StopPermits(self.state)
         self.state.may_stop = self.permits.may_stop
         self.autoscaler = Autoscaler(self.state, kept, self.persist)
         self.probe_task = ProbeTask(self.state, kept, self.persist)
-        self.counts = CopyCounts(self.state, self.volumes.homes)
+        self.counts = InstanceCounts(self.state, self.volumes.homes)
 
     # -- the framework ----------------------------------------------------------------------------------------------
 
@@ -158,7 +158,7 @@ class Service(BuiltInFramework):
             labels[MINIMUM_LABEL] = str(spec.drain_minimum)
         if spec.every_host:
             labels[EVERY_HOST] = "true"
-        elif spec.scale is not None:  # so many copies never yield for fair share
+        elif spec.scale is not None:  # so many instances never yield for fair share
             labels[PREEMPTIBLE_LABEL] = str(self.state.firm_tasks())
         return labels
 
@@ -196,12 +196,12 @@ class Service(BuiltInFramework):
                 self._proceed()
         elif self.state.spec.volumes:
             if self.volumes.apply_rows(result):
-                self.state.uncounted.update(copy.index for copy in self.state.watched())
+                self.state.uncounted.update(instance.index for instance in self.state.watched())
                 self.declared = None
             self._proceed()
 
     def _cover(self, hosts: dict[AgentId, bool]) -> None:
-        """Have a copy on each of these hosts. One that has returned unheard gets none until its old copy is known."""
+        """Have an instance on each of these hosts. One that has returned unheard gets none until its old instance is known."""
         returned = {holder.task_id: holder.agent_id for holder in self.state.away() if holder.agent_id in hosts}
         if returned:
             self.reconcile(returned)
@@ -246,7 +246,7 @@ class Service(BuiltInFramework):
         max_per_agent = self.spread_wait.max_per_agent(self.state, offers, now_us)
         missing = self.state.missing(now_us)
 
-        # A copy that has a volume can run only where that is. The plan slots the others.
+        # An instance that has a volume can run only where that is. The plan slots the others.
         at_home: list[list[Missing]] = [[] for _ in offers]
         unbound = missing
         if self.state.spec.volumes:
@@ -312,12 +312,12 @@ class Service(BuiltInFramework):
         return [offer for offer in offers if not offer.is_ephemeral]
 
     def _look_for_room(self, offers: Sequence[Offer]) -> None:
-        """Try whether a `stop-first` copy on a draining agent would fit elsewhere, so that it may be stopped."""
+        """Try whether a `stop-first` instance on a draining agent would fit elsewhere, so that it may be stopped."""
         for seeker in self.state.seeking_room():
             plan = ServicePlan(self.counts, offers, max_per_agent=0, missing=[seeker])
             for offer, share in zip(offers, plan.shares, strict=True):
                 if share:
-                    self.state.note_room(seeker.copies[0], offer.agent_id)
+                    self.state.note_room(seeker.instances[0], offer.agent_id)
 
     def _place(self, offer: Offer, share: Sequence[Missing], now_us: int) -> list[Launch]:
         if self.state.spec.volumes:
@@ -325,29 +325,29 @@ class Service(BuiltInFramework):
         return launches(self.state.place(offer, now_us, share))
 
     def _volume_refusal(self) -> str:
-        """Why the first copy that is held up by its volume waits; empty if none is."""
+        """Why the first instance that is held up by its volume waits; empty if none is."""
         if not self.state.spec.volumes:
             return ""
-        reasons = (self.volumes.waits_for(copy) for copy in self.state.watched())
+        reasons = (self.volumes.waits_for(instance) for instance in self.state.watched())
         return next(filter(None, reasons), "")
 
-    def _mount_obstacle(self, copy: Copy, version: Version) -> str:
-        return self.mounts.obstacle(version, self.volumes.homes.get(copy.index))
+    def _mount_obstacle(self, instance: Copy, version: Version) -> str:
+        return self.mounts.obstacle(version, self.volumes.homes.get(instance.index))
 
-    def _lacks_volume(self, copy: Copy, version: Version) -> bool:
-        return bool(copy.lost_volumes or self._mount_obstacle(copy, version))
+    def _lacks_volume(self, instance: Copy, version: Version) -> bool:
+        return bool(instance.lost_volumes or self._mount_obstacle(instance, version))
 
-    def _prepare_stop(self, copy: Copy) -> str:
-        obstacle = self._mount_obstacle(copy, self.state.wanted)
-        return obstacle or self.pulls.require_for(copy) or self.growing.require_for(copy)
+    def _prepare_stop(self, instance: Copy) -> str:
+        obstacle = self._mount_obstacle(instance, self.state.wanted)
+        return obstacle or self.pulls.require_for(instance) or self.growing.require_for(instance)
 
     def mount_problem(self) -> str:
-        """Why a missing copy or an update waits for a volume in `mounts`; empty if none does."""
+        """Why a missing instance or an update waits for a volume in `mounts`; empty if none does."""
         state = self.state
         obstacles = [
-            self._mount_obstacle(copy, state.version_for(copy)) for copy in state.watched() if not copy.task_id
+            self._mount_obstacle(instance, state.version_for(instance)) for instance in state.watched() if not instance.task_id
         ]
-        obstacles += (self._mount_obstacle(copy, state.wanted) for copy in islice(state.outdated(), 1))
+        obstacles += (self._mount_obstacle(instance, state.wanted) for instance in islice(state.outdated(), 1))
         return next(filter(None, obstacles), "")
 
     def _volume_problem(self) -> str:
@@ -370,7 +370,7 @@ class Service(BuiltInFramework):
             self.declared = None  # a host that was declined may suit now
 
         if not self.probe_task.has_launched(status.task_id):
-            self._update_copy(status)
+            self._update_instance(status)
         elif status.task_id in self.probe_task.launched():
             self.probe_task.apply_status(status, self._now_us())
             self._wake_by(self._now_us() + TOGETHER_US)
@@ -382,7 +382,7 @@ class Service(BuiltInFramework):
             self.state.await_fetch(self._now_us())
             self._persist_changes()
 
-    def _update_copy(self, status: Status) -> None:
+    def _update_instance(self, status: Status) -> None:
         self.host_ports.note(status, self.now_s)
         if status.outdated:
             self._replace_outdated(status)
@@ -410,7 +410,7 @@ class Service(BuiltInFramework):
         elif not known and status.agent_id and must_be_killed(status.state):
             self.kill(status.task_id, status.agent_id)
 
-        # Thousands of copies may start together, and they are not all looked at for each update.
+        # Thousands of instances may start together, and they are not all looked at for each update.
         is_urgent = is_over(status) or self.state.relapsed or (was_in_doubt and not self.state.unconfirmed)
         is_urgent = is_urgent or awaiting is not None
         delay_us = TOGETHER_US if is_urgent else self.state.healthy_us
@@ -422,41 +422,41 @@ class Service(BuiltInFramework):
             self.persist(_SLOW_STOP, msgspec.json.encode(stop))
 
     def slow_stop_text(self) -> str:
-        """Say that a copy had to be killed; empty if none had since the service was last changed."""
+        """Say that an instance had to be killed; empty if none had since the service was last changed."""
         stop = self._slow_stop
         if stop is None:
             return ""
         advice = "raise kill_grace, or check stop_signal"
         if self.state.wanted.grace_ms > stop.grace_ms:
-            advice = "the longer kill_grace holds only for newer copies"
+            advice = "the longer kill_grace holds only for newer instances"
         return f"{stop.task_id} was killed, because it still ran {exact_text(stop.grace_ms)} after its signal; {advice}"
 
     def _note_refusal(self, status: Status) -> None:
-        copy = self.state.by_task.get(status.task_id)
-        if copy is not None and copy.task_id == status.task_id:
-            self.refused_versions.note(copy.version, status, copy.failures, self._now_us())
-        elif copy is not None:
+        instance = self.state.by_task.get(status.task_id)
+        if instance is not None and instance.task_id == status.task_id:
+            self.refused_versions.note(instance.version, status, instance.failures, self._now_us())
+        elif instance is not None:
             self.refused_versions.note(self.state.version, status, self.state.trial.failures, self._now_us())
 
-    def _apply_return(self, copy: Copy, status: Status) -> None:
-        """Take back a copy that was away, unless another copy has been put where this one breaks a distance."""
-        is_welcome = self.counts.is_far_enough(copy, status.agent_id)
-        self.state.apply_return(copy, status, is_welcome)
+    def _apply_return(self, instance: Copy, status: Status) -> None:
+        """Take back an instance that was away, unless another instance has been put where this one breaks a distance."""
+        is_welcome = self.counts.is_far_enough(instance, status.agent_id)
+        self.state.apply_return(instance, status, is_welcome)
         if self.state.spec.every_host and status.state is not TaskState.UNREACHABLE:
             self.hosts = MatchingHosts()  # a list that is under way may lack the host
 
     def _replace_outdated(self, status: Status) -> None:
-        """Restart the task's copy, unless a new version is on trial. The agent repeats its report."""
+        """Restart the task's instance, unless a new version is on trial. The agent repeats its report."""
         state = self.state
         task_id, _ = part_of(status.task_id)
-        copy = state.by_task.get(task_id)
-        if copy is None or copy.task_id != task_id or copy.index not in state.members:
+        instance = state.by_task.get(task_id)
+        if instance is None or instance.task_id != task_id or instance.index not in state.members:
             return
 
         is_restarting = state.is_proven and not (state.trial.is_rollback or state.trial.stopped)
         was_held_back = state.is_proven and state.trial.stopped.startswith(NOTHING_STOPPED)
-        if (is_restarting and copy.index not in state.behind) or was_held_back or not state.behind:
-            state.make_stale([copy])
+        if (is_restarting and instance.index not in state.behind) or was_held_back or not state.behind:
+            state.make_stale([instance])
             self.declared = None
             self._wake_by(self._now_us())
 
@@ -551,7 +551,7 @@ class Service(BuiltInFramework):
         exposed = self.state.on_ephemeral_hosts() if parsed.needs_lasting_host else []
         if exposed:
             raise InvalidInput(
-                f"at_most_one: {exposed[0]} runs on an ephemeral host, which could be removed while the copy still "
+                f"at_most_one: {exposed[0]} runs on an ephemeral host, which could be removed while the instance still "
                 "runs; remove the service, and apply the new file"
             )
 
@@ -568,14 +568,14 @@ class Service(BuiltInFramework):
         """What applying `spec` would do."""
         state = self.state
         version = state.version_of(spec)
-        staying = {copy.index for copy in state.staying(spec)}
-        occupied = [copy for copy in state.slots() if copy.task_id]
-        outdated = [copy for copy in occupied if copy.index in staying and copy.version != version.number]
+        staying = {instance.index for instance in state.staying(spec)}
+        occupied = [instance for instance in state.slots() if instance.task_id]
+        outdated = [instance for instance in occupied if instance.index in staying and instance.version != version.number]
         return {
             "version": version.number,
             "changes": differences(state.spec, spec),
-            "replaces": [copy.task_id for copy in outdated if not state.can_edit(copy, version)],
-            "stops": [copy.task_id for copy in occupied if copy.index not in staying],
+            "replaces": [instance.task_id for instance in outdated if not state.can_edit(instance, version)],
+            "stops": [instance.task_id for instance in occupied if instance.index not in staying],
             "starts": spec.instances - len(staying),
         }
 
@@ -595,12 +595,12 @@ class Service(BuiltInFramework):
             previous = revision.spec
 
     def show(self, now_us: int, brief: bool = False) -> dict[str, Any]:
-        """The service's current state, as rows for display and for programs. `brief` omits the settled copies."""
+        """The service's current state, as rows for display and for programs. `brief` omits the settled instances."""
         target = self.state.rollback_target()
         if brief:
-            copies = self.state.watched()
+            instances = self.state.watched()
         else:
-            copies = [self.state.copies[index] for index in sorted(self.state.members | self.state.surplus)]
+            instances = [self.state.instances[index] for index in sorted(self.state.members | self.state.surplus)]
 
         return {
             "name": self.name,
@@ -620,21 +620,21 @@ class Service(BuiltInFramework):
             "rollback_secrets": sorted(target.spec.secret_names()) if target else [],
             "copies": [
                 {
-                    "index": copy.index,
-                    "task_id": copy.task_id,
-                    "last_task_id": self.state.last_task_id(copy),
-                    "failed_task_id": copy.failed_task,
-                    "agent_id": copy.agent_id,
-                    "version": copy.version,
-                    "running_since_us": copy.running_since_us,
-                    "failures": self.state.failures(copy, now_us),
-                    "ports": list(copy.ports),
-                    "given_up": copy.given_up,
-                    "unready": self.state.unready.get(copy.task_id, ""),
-                    "volume_agent_id": self.volumes.homes.get(copy.index, ""),
-                    "waits_for": "" if not self.state.spec.volumes else self.volumes.waits_for(copy),
+                    "index": instance.index,
+                    "task_id": instance.task_id,
+                    "last_task_id": self.state.last_task_id(instance),
+                    "failed_task_id": instance.failed_task,
+                    "agent_id": instance.agent_id,
+                    "version": instance.version,
+                    "running_since_us": instance.running_since_us,
+                    "failures": self.state.failures(instance, now_us),
+                    "ports": list(instance.ports),
+                    "given_up": instance.given_up,
+                    "unready": self.state.unready.get(instance.task_id, ""),
+                    "volume_agent_id": self.volumes.homes.get(instance.index, ""),
+                    "waits_for": "" if not self.state.spec.volumes else self.volumes.waits_for(instance),
                 }
-                for copy in copies
+                for instance in instances
             ],
             "lost_volumes": self.volumes.lost(),
             "volume_problem": self._volume_problem(),
@@ -644,7 +644,7 @@ class Service(BuiltInFramework):
     # -- what follows from the state --------------------------------------------------------------------------------
 
     def _proceed(self) -> None:
-        """Kill unwanted tasks, request offers for missing copies, and set the timer for the next deadline."""
+        """Kill unwanted tasks, request offers for missing instances, and set the timer for the next deadline."""
         self._advance()
         if self.state.finished:
             self.stop(outcome="removed")
@@ -664,7 +664,7 @@ class Service(BuiltInFramework):
         for until_us in self.refused_versions.paused(now_us).values():
             self._wake_by(until_us)
 
-        # A copy that waits for its mounts needs no offer, but its own volume may be moved to them.
+        # An instance that waits for its mounts needs no offer, but its own volume may be moved to them.
         if self.state.spec.volumes and (needs_offers or self.mount_problem()):
             self._poll_volumes(now_us)
         if self.state.spec.every_host:
@@ -678,11 +678,11 @@ class Service(BuiltInFramework):
     def _declare_demand(self, now_us: int) -> bool:
         """Tell the master which offers are needed, if that has changed. Returns whether any are."""
         missing = self.state.missing(now_us)
-        summary = [(group.version.number, len(group.copies)) for group in missing]
+        summary = [(group.version.number, len(group.instances)) for group in missing]
         groups = missing or self.state.seeking_room()
         if self.state.spec.volumes or not missing:
-            # Here it matters which copies they are. Their indexes are made negative, to differ from any count.
-            summary += [(group.version.number, -1 - copy.index) for group in groups for copy in group.copies]
+            # Here it matters which instances they are. Their indexes are made negative, to differ from any count.
+            summary += [(group.version.number, -1 - instance.index) for group in groups for instance in group.instances]
 
         probe = self.probe_task.missing(now_us)
         if probe is not None:

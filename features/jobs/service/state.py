@@ -1,11 +1,11 @@
 """The state of one service: the desired state, and the rolling update that reaches it. Pure.
 
-A new version takes over slot by slot. An outdated slot gets a successor, a second task for the same copy; once that is
+A new version takes over slot by slot. An outdated slot gets a successor, a second task for the same instance; once that is
 healthy, the old task is killed. (With `update.order = "stop-first"`, the old task ends before the successor is
 launched.) Until then, a slot that loses its task is refilled with its old version. A canary is a successor that waits
 for promotion.
 
-Every task of the new version is judged until the rollout ends. While one of them is unwell, no ready copy is stopped.
+Every task of the new version is judged until the rollout ends. While one of them is unwell, no ready instance is stopped.
 If they fail too often, or the deadline passes without progress, the service returns to its last good version.
 """
 
@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.service.copies import (
+from mesos_actor.features.jobs.service.instances import (
     Copy,
     Kills,
     Spot,
@@ -43,10 +43,11 @@ from mesos_actor.protocol.task_state import Source, TaskState, is_terminal
 FETCH_STEP_US = 10_000_000
 """A fetch moves a rollout's deadline in steps of this size, because each step is a write to the masters' log."""
 RELAPSE_US = 20_000_000
-"""An update fails if a copy that was healthy on the new version stays unready this long."""
+"""An update fails if an instance that was healthy on the new version stays unready this long."""
 RECOVERY_US = 60_000_000
 """A store's member that turns unready may only await an election. For so long, its stop needs a permit."""
 NOTHING_STOPPED = "no copy could be stopped"
+"""Stored with a stopped update and compared later, so the text must not change."""
 """Begins the cause of a rollout that was held back until its deadline."""
 CUT_OFF = (
     "its host is cut off, and with at_most_one no replacement starts. If that host is surely off: mesos-actor gone {}"
@@ -54,10 +55,10 @@ CUT_OFF = (
 
 
 class Missing(NamedTuple):
-    """Copies for which a task of one version may be launched now."""
+    """Instances for which a task of one version may be launched now."""
 
     version: Version
-    copies: list[Copy]
+    instances: list[Copy]
     launch: Callable[[Copy, Version, Spot], Task]
 
 
@@ -66,20 +67,20 @@ class ServiceState(DesiredService):
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec, kept)
-        #: Tasks without news since the leader was lost. Until it comes, no ready copy is replaced and no rollout ends.
+        #: Tasks without news since the leader was lost. Until it comes, no ready instance is replaced and no rollout ends.
         self.unconfirmed: set[TaskId] = set()
         #: A task of the new version that was healthy and is unready -> since when.
         self.relapsed: dict[TaskId, int] = {}
-        #: Returns why `stop-first` could not replace this ready copy yet; empty if it could.
-        self.prepare_stop: Callable[[Copy], str] = lambda _copy: ""
+        #: Returns why `stop-first` could not replace this ready instance yet; empty if it could.
+        self.prepare_stop: Callable[[Copy], str] = lambda _instance: ""
         #: Whether the leader lets a ready task stop now.
         self.may_stop: Callable[[VoluntaryStop], bool] = lambda _stop: True
-        #: The copies that the latest step wants to give new templates.
+        #: The instances that the latest step wants to give new templates.
         self.editing: list[Copy] = []
         #: Why the latest step has put off a stop.
         self.held_back = ""
         #: Whether a task of this slot and version would lack a volume, so that it needs no offer.
-        self.lacks_volume: Callable[[Copy, Version], bool] = lambda _copy, _version: False
+        self.lacks_volume: Callable[[Copy, Version], bool] = lambda _instance, _version: False
 
     def doubt_all(self) -> dict[TaskId, AgentId]:
         """Stop trusting what is known of the tasks. Returns those to reconcile."""
@@ -95,11 +96,11 @@ class ServiceState(DesiredService):
         return tasks
 
     def _holders_of_new_tasks(self) -> Iterator[Copy | Successor]:
-        for copy in self.slots():
-            if copy.task_id and copy.version == self.version:
-                yield copy
-            if copy.successor is not None and copy.successor.task_id:
-                yield copy.successor
+        for instance in self.slots():
+            if instance.task_id and instance.version == self.version:
+                yield instance
+            if instance.successor is not None and instance.successor.task_id:
+                yield instance.successor
 
     def promote(self) -> None:
         """Let the update go on past its canaries. Raises InvalidInput unless they are all healthy now."""
@@ -127,11 +128,11 @@ class ServiceState(DesiredService):
 
     def _updated(self) -> Iterator[Copy | Successor]:
         """The watched slots and the successors that have, or wait for, a task of the desired version."""
-        for copy in self.watched():
-            if copy.index not in self.behind:
-                yield copy
-            elif copy.successor is not None:
-                yield copy.successor
+        for instance in self.watched():
+            if instance.index not in self.behind:
+                yield instance
+            elif instance.successor is not None:
+                yield instance.successor
 
     def _unhealthy(self, now_us: int) -> list[Copy | Successor]:
         return [holder for holder in self._updated() if not self.is_healthy(holder.running_since_us, now_us)]
@@ -147,15 +148,15 @@ class ServiceState(DesiredService):
     def _is_suspect(self, now_us: int) -> bool:
         """Whether a slot of the desired version has a task that is not healthy, or has lately lost one by its fault."""
         return any(
-            self.failures(copy, now_us) or (copy.task_id and not self._works(copy, now_us))
-            for copy in self._updated()
-            if isinstance(copy, Copy) and copy.index not in self.trial.excused
+            self.failures(instance, now_us) or (instance.task_id and not self._works(instance, now_us))
+            for instance in self._updated()
+            if isinstance(instance, Copy) and instance.index not in self.trial.excused
         )
 
     # -- what to do now ---------------------------------------------------------------------------------------------
 
     def advance(self, now_us: int) -> Kills:
-        """Advance the replacement of copies by one step. Returns the replaced and surplus tasks to kill, each once."""
+        """Advance the replacement of instances by one step. Returns the replaced and surplus tasks to kill, each once."""
         self.now_us = now_us
         self._step(now_us)
         kills = self._kills
@@ -170,14 +171,14 @@ class ServiceState(DesiredService):
         held_back = self.held_back
         self.held_back = ""
         self.editing = []
-        for copy in self.watched():
-            if copy.successor is not None:
-                self._advance_successor(copy, copy.successor, now_us)
+        for instance in self.watched():
+            if instance.successor is not None:
+                self._advance_successor(instance, instance.successor, now_us)
 
         if was_updating and not self.unconfirmed:
             self._judge_rollout(now_us, held_back)
         elif not was_updating and self.is_proven and (trial.since_us or trial.is_paused or trial.is_rollback):
-            self._complete_rollout()  # the last outdated copies have ended by themselves
+            self._complete_rollout()  # the last outdated instances have ended by themselves
         elif not was_updating and trial.since_us:  # scaled to 0
             self.trial.since_us = 0
             self._persist_trial()
@@ -193,50 +194,50 @@ class ServiceState(DesiredService):
     def _may_stop_ready(self, now_us: int) -> bool:
         return not (self.unconfirmed or self._is_suspect(now_us))
 
-    def _advance_successor(self, copy: Copy, successor: Successor, now_us: int) -> None:
+    def _advance_successor(self, instance: Copy, successor: Successor, now_us: int) -> None:
         """Let a successor take over its slot once it may, or drop one that is no longer needed."""
-        if copy.index not in self.behind:
-            self._drop_successor(copy)
+        if instance.index not in self.behind:
+            self._drop_successor(instance)
         elif not self.is_healthy(successor.running_since_us, now_us):
-            if successor.is_alone and not self.unconfirmed and self._may_replace(copy):
-                self._kill_task(copy)  # again, after a restart of the scheduler
-        elif not copy.task_id or (not self._is_held and not self.trial.stopped and self._may_swap(copy, now_us)):
-            self._take_over(copy, successor)
+            if successor.is_alone and not self.unconfirmed and self._may_replace(instance):
+                self._kill_task(instance)  # again, after a restart of the scheduler
+        elif not instance.task_id or (not self._is_held and not self.trial.stopped and self._may_swap(instance, now_us)):
+            self._take_over(instance, successor)
             self.trial.failures = self.trial.not_before_us = 0
             self._persist_trial()
 
-    def _may_swap(self, copy: Copy, now_us: int) -> bool:
-        """A swap keeps the number of ready copies, so only a minimum that was declared and is not met forbids it."""
+    def _may_swap(self, instance: Copy, now_us: int) -> bool:
+        """A swap keeps the number of ready instances, so only a minimum that was declared and is not met forbids it."""
         is_short = self.spec.min_instances is not None and self.ready < self.spec.minimum
-        return not is_ready(copy) or (not is_short and self._may_stop_ready(now_us) and self._may_replace(copy))
+        return not is_ready(instance) or (not is_short and self._may_stop_ready(now_us) and self._may_replace(instance))
 
-    def _may_replace(self, copy: Copy) -> bool:
+    def _may_replace(self, instance: Copy) -> bool:
         """Whether the leader lets an update stop the slot's task. One that serves nobody needs no permit."""
         restarts_in_place = self.spec.uses_volumes and not self.replaces_first()
-        return self._is_down(copy) or self.may_stop(VoluntaryStop(copy.task_id, self.spec.minimum, restarts_in_place))
+        return self._is_down(instance) or self.may_stop(VoluntaryStop(instance.task_id, self.spec.minimum, restarts_in_place))
 
-    def _is_down(self, copy: Copy) -> bool:
-        is_in_doubt = bool(self.spec.volumes) and copy.task_id in self.unconfirmed
-        return copy.ending or not (self._may_serve(copy) or is_in_doubt)
+    def _is_down(self, instance: Copy) -> bool:
+        is_in_doubt = bool(self.spec.volumes) and instance.task_id in self.unconfirmed
+        return instance.ending or not (self._may_serve(instance) or is_in_doubt)
 
     def _has_spare(self, task_id: TaskId, healthy: int, minimum: int) -> bool:
-        """Whether one of so many `healthy` copies may stop. If not, `held_back` says so."""
+        """Whether one of so many `healthy` instances may stop. If not, `held_back` says so."""
         if healthy <= minimum:
             self.held_back = self.held_back or shortage_text(task_id, max(0, healthy - 1), minimum)
         return healthy > minimum
 
     def _start_replacements(self, now_us: int) -> None:
-        """Choose the copies to replace next: empty slots first, then those that are not ready."""
+        """Choose the instances to replace next: empty slots first, then those that are not ready."""
         watched = self.watched()
         stop_first = not self.replaces_first()
-        down = [copy for copy in watched if copy.index in self.behind and not is_ready(copy)]
-        down = [copy for copy in down if self._may_replace(copy)]
-        down.sort(key=lambda copy: bool(copy.task_id))
+        down = [instance for instance in watched if instance.index in self.behind and not is_ready(instance)]
+        down = [instance for instance in down if self._may_replace(instance)]
+        down.sort(key=lambda instance: bool(instance.task_id))
         if self.trial.is_rollback:
             self._kill_unready(down)
             down = []
 
-        # Three budgets apply: of replacements at a time, of replacements in all, and of ready copies that may stop.
+        # Three budgets apply: of replacements at a time, of replacements in all, and of ready instances that may stop.
         parallel_left, total_left = self._replacement_budgets(watched)
         healthy = self._count_healthy(now_us) if stop_first else 0
         # What is down anyway may be replaced all at once, as soon as the new version is known to run.
@@ -248,14 +249,14 @@ class ServiceState(DesiredService):
         if parallel_left > 0 and self._may_stop_ready(now_us):
             candidates = chain(down, filter(is_ready, self.outdated()))
 
-        for copy in filter(self._can_get_successor, candidates):
-            counts_as_parallel = stop_first or bool(copy.task_id)
-            is_exempt = may_replace_all_down and not is_ready(copy)
+        for instance in filter(self._can_get_successor, candidates):
+            counts_as_parallel = stop_first or bool(instance.task_id)
+            is_exempt = may_replace_all_down and not is_ready(instance)
             if total_left <= 0 or (parallel_left <= 0 and counts_as_parallel and not is_exempt):
                 break
-            is_edited = self.can_edit(copy, self.wanted)
-            if stop_first and is_ready(copy) and not is_edited:
-                if not self._has_spare(copy.task_id, healthy, self.spec.minimum):
+            is_edited = self.can_edit(instance, self.wanted)
+            if stop_first and is_ready(instance) and not is_edited:
+                if not self._has_spare(instance.task_id, healthy, self.spec.minimum):
                     break
                 healthy -= 1
 
@@ -264,61 +265,61 @@ class ServiceState(DesiredService):
                 parallel_left -= 1
 
             if is_edited:
-                self._begin_edit(copy)
+                self._begin_edit(instance)
             else:
-                self._begin_replacement(copy, now_us)
+                self._begin_replacement(instance, now_us)
 
-    def _begin_replacement(self, copy: Copy, now_us: int) -> None:
+    def _begin_replacement(self, instance: Copy, now_us: int) -> None:
         stop_first = not self.replaces_first()
-        obstacle = self.prepare_stop(copy) if stop_first and not self._is_down(copy) else ""
+        obstacle = self.prepare_stop(instance) if stop_first and not self._is_down(instance) else ""
         if obstacle:
             self.held_back = obstacle
             return
-        if stop_first and not self._may_replace(copy):
+        if stop_first and not self._may_replace(instance):
             return
 
-        if stop_first and not copy.task_id and copy.room is not None and self._has_firm_slots_occupied():
+        if stop_first and not instance.task_id and instance.room is not None and self._has_firm_slots_occupied():
             # The update has not stopped this extra instance, so nothing is kept for it. Its successor still goes before
             # the queue, because the update waits for that successor.
-            copy.room.agent_id = AgentId("")
-        copy.successor = Successor(since_us=now_us, is_alone=stop_first)
-        self._persist(copy)
+            instance.room.agent_id = AgentId("")
+        instance.successor = Successor(since_us=now_us, is_alone=stop_first)
+        self._persist(instance)
         if stop_first:
-            self._kill_task(copy)
+            self._kill_task(instance)
 
     def _has_firm_slots_occupied(self) -> bool:
         """Whether an autoscaled service has its minimum, in tasks and in slots that an update has emptied."""
         if self.spec.scale is None:
             return False
-        empty = [copy for copy in self.watched() if not copy.task_id]
-        emptied = sum(bool(copy.successor and copy.room and not copy.room.is_given_up) for copy in empty)
+        empty = [instance for instance in self.watched() if not instance.task_id]
+        emptied = sum(bool(instance.successor and instance.room and not instance.room.is_given_up) for instance in empty)
         return len(self.members) - len(empty) + emptied >= self.firm_slots
 
-    def _begin_edit(self, copy: Copy) -> None:
-        self.editing.append(copy)
-        if copy.edited_task != copy.task_id:
-            copy.edited_task = copy.task_id
-            self._persist(copy)
+    def _begin_edit(self, instance: Copy) -> None:
+        self.editing.append(instance)
+        if instance.edited_task != instance.task_id:
+            instance.edited_task = instance.task_id
+            self._persist(instance)
 
-    def finish_edit(self, copy: Copy, now_us: int) -> None:
+    def finish_edit(self, instance: Copy, now_us: int) -> None:
         """The slot's task has the new version's files. Like a successor, it must now stay ready for `healthy_after`."""
-        copy.version = self.version
-        copy.edited_task = TaskId("")
-        if copy.running_since_us:
-            copy.failures = self.failures(copy, now_us)
-            copy.running_since_us = now_us
-        self._persist(copy)
+        instance.version = self.version
+        instance.edited_task = TaskId("")
+        if instance.running_since_us:
+            instance.failures = self.failures(instance, now_us)
+            instance.running_since_us = now_us
+        self._persist(instance)
 
-    def _kill_unready(self, copies: Sequence[Copy]) -> None:
+    def _kill_unready(self, instances: Sequence[Copy]) -> None:
         """Kill unready tasks of a version that is rolled back: they serve nobody, and their room may be needed."""
         if not self.unconfirmed:
-            for copy in copies:
-                self._kill_task(copy)
+            for instance in instances:
+                self._kill_task(instance)
 
     def _replacement_budgets(self, watched: Sequence[Copy]) -> tuple[int, int]:
         """Return how many more replacements may run at a time, and how many more may begin before promotion."""
         stop_first = not self.replaces_first()
-        in_progress = sum(1 for copy in watched if copy.successor and (stop_first or copy.task_id))
+        in_progress = sum(1 for instance in watched if instance.successor and (stop_first or instance.task_id))
         parallel_left = self.spec.update.parallel_of(self.spec.instances) - in_progress
         if not self.trial.needs_promotion:
             return parallel_left, len(self.behind)
@@ -330,38 +331,38 @@ class ServiceState(DesiredService):
         return canaries_left, canaries_left
 
     def _count_healthy(self, now_us: int) -> int:
-        """How many copies count towards the minimum, as far as the service knows. The leader may count fewer."""
+        """How many instances count towards the minimum, as far as the service knows. The leader may count fewer."""
         # A task of the new version counts towards the minimum only once it is healthy.
         untried = sum(1 for holder in self._unhealthy(now_us) if holder.running_since_us)
-        leaving = sum(is_ready(self.copies[index]) for index in self.surplus)
+        leaving = sum(is_ready(self.instances[index]) for index in self.surplus)
         return self.ready - untried - leaving
 
-    def _can_get_successor(self, copy: Copy) -> bool:
+    def _can_get_successor(self, instance: Copy) -> bool:
         # With its volume on a draining agent, it could not start again.
-        is_stuck = self.spec.uses_volumes and copy.agent_id in self.draining
-        return copy.successor is None and not is_stuck
+        is_stuck = self.spec.uses_volumes and instance.agent_id in self.draining
+        return instance.successor is None and not is_stuck
 
     def _kill_surplus(self, now_us: int) -> None:
-        """Kill the copies beyond the desired number. During an update they stay until it is done. One healthy surplus
-        copy also stays for each slot without a healthy task, so that scaling down does not lose the working copies."""
+        """Kill the instances beyond the desired number. During an update they stay until it is done. One healthy surplus
+        instance also stays for each slot without a healthy task, so that scaling down does not lose the working instances."""
         retained = 0
         if self.replaces_first() and self.is_updating:
             retained = max(0, self.kept_instances - len(self.members))
         if len(self.surplus) <= retained:
             return
 
-        # With stop-first none stands in, because a replacement may need the resources of the surplus copies.
+        # With stop-first none stands in, because a replacement may need the resources of the surplus instances.
         stand_ins = 0
         if self.replaces_first() or not self.behind:
-            stand_ins = sum(not self._works(copy, now_us) for copy in self.watched())
+            stand_ins = sum(not self._works(instance, now_us) for instance in self.watched())
 
-        for copy in [self.copies[index] for index in sorted(self.surplus)]:
+        for instance in [self.instances[index] for index in sorted(self.surplus)]:
             if retained > 0:
                 retained -= 1
-            elif stand_ins and self._works(copy, now_us):
+            elif stand_ins and self._works(instance, now_us):
                 stand_ins -= 1
             else:
-                self._kill_task(copy)
+                self._kill_task(instance)
 
     # -- the end of a rollout ---------------------------------------------------------------------------------------
 
@@ -402,8 +403,8 @@ class ServiceState(DesiredService):
     def is_of_new_version(self, task_id: TaskId) -> bool:
         """Whether the task, or the main task of this sidecar, runs the wanted version."""
         main_id, _ = part_of(task_id)
-        copy = self.by_task.get(main_id)
-        return copy is not None and (holder_of(copy, main_id) is copy.successor or not self.is_behind(copy))
+        instance = self.by_task.get(main_id)
+        return instance is not None and (holder_of(instance, main_id) is instance.successor or not self.is_behind(instance))
 
     def await_fetch(self, now_us: int) -> None:
         """Begin the rollout's deadline again, because an image or a file of the new version is arriving."""
@@ -421,27 +422,27 @@ class ServiceState(DesiredService):
     def _miss_deadline(self, healthy: int, unhealthy: Sequence[Copy | Successor], held_back: str) -> None:
         limit = f"within {self.spec.update.start_within} (update.start_within)"
         task_id = next((holder.task_id for holder in unhealthy if holder.task_id), None)
-        has_outdated_tasks = any(self.copies[index].task_id for index in self.behind)
+        has_outdated_tasks = any(self.instances[index].task_id for index in self.behind)
 
         if task_id and task_id in self.unready:
             self.fail_rollout(f"{task_id} was not ready {limit}: {self.unready[task_id]}")
         elif task_id:
             self.fail_rollout(f"{task_id} did not run {limit}")
         elif healthy >= max(1, self.trial.ready_before) and not has_outdated_tasks:
-            self._complete_rollout()  # the copies that find no room had none before either
-        elif edited := next((copy for copy in self.outdated() if copy.task_id == copy.edited_task != ""), None):
+            self._complete_rollout()  # the instances that find no room had none before either
+        elif edited := next((instance for instance in self.outdated() if instance.task_id == instance.edited_task != ""), None):
             self.fail_rollout(f"{edited.task_id} did not get its new files {limit}")
         elif held_back:
             self.fail_rollout(f"{NOTHING_STOPPED} {limit}: {held_back}")
         elif unhealthy:
-            self.fail_rollout(f"a copy of version {self.version} did not run {limit}: no host took it")
+            self.fail_rollout(f"an instance of version {self.version} did not run {limit}: no host took it")
         else:
             self.fail_rollout(f"{NOTHING_STOPPED} {limit}: too few are ready, or its volume's host is draining")
 
     def _complete_rollout(self) -> None:
-        for copy in [self.copies[index] for index in sorted(self.behind)]:
-            copy.version = self.version
-            self._persist(copy)
+        for instance in [self.instances[index] for index in sorted(self.behind)]:
+            instance.version = self.version
+            self._persist(instance)
         if not self.is_proven:
             self._record_revision(self.wanted, GOOD)
 
@@ -469,21 +470,21 @@ class ServiceState(DesiredService):
 
         # The new version may have migrated the data of each slot whose old task has ended.
         is_one_way = bool(self.spec.volumes) and not self.spec.update.auto_rollback
-        for copy in self.watched():
-            if is_one_way and copy.successor is not None and not copy.task_id:
-                self._take_over(copy, copy.successor)
+        for instance in self.watched():
+            if is_one_way and instance.successor is not None and not instance.task_id:
+                self._take_over(instance, instance.successor)
             elif self.spec.volumes:
-                self._keep_serving_successor(copy)
-            self._drop_successor(copy)
-            has_failed = copy.failures and not copy.task_id and copy.version == self.version
+                self._keep_serving_successor(instance)
+            self._drop_successor(instance)
+            has_failed = instance.failures and not instance.task_id and instance.version == self.version
             if has_failed and self.former is not None and not (self.is_proven or is_one_way):
-                copy.version = self.former.number
-                copy.failures = 0
-                copy.not_before_us = 0
-                self._persist(copy)
+                instance.version = self.former.number
+                instance.failures = 0
+                instance.not_before_us = 0
+                self._persist(instance)
 
     def successors_queue_until_us(self) -> int:
-        """Until when successors wait their turn like added copies; 0 if they go before the queue.
+        """Until when successors wait their turn like added instances; 0 if they go before the queue.
 
         A rollback never gives up, and its failing successors must not take others' room at every attempt. But the
         cause may pass, and then the rollback must not wait for ever beside preemptible work.
@@ -493,31 +494,31 @@ class ServiceState(DesiredService):
         return self.trial.not_before_us + PAUSE_US
 
     def next_wake_us(self, now_us: int) -> int:
-        """The next deadline: a back-off ends, a copy becomes healthy, or the update times out. 0 if there is none."""
+        """The next deadline: a back-off ends, an instance becomes healthy, or the update times out. 0 if there is none."""
         times = [self.trial.not_before_us, self.successors_queue_until_us(), *self._recovering.values()]
         if self.is_updating and self.trial.since_us and not self.trial.stopped:
             times.append(self._deadline_us(self._unhealthy(now_us)))
             times.extend(since_us + RELAPSE_US for since_us in self.relapsed.values())
 
         healthy_at = []
-        for copy in self.watched():
-            if not copy.task_id:
-                times.append(copy.not_before_us)
-            elif is_ready(copy) and (self.is_updating or self.surplus):
-                healthy_at.append(copy.running_since_us + self.healthy_us)
-                if copy.failures:
-                    times.append(copy.running_since_us + self.backoff_max_us + 1)
-            if copy.successor is not None and copy.successor.running_since_us:
-                times.append(copy.successor.running_since_us + self.healthy_us)
+        for instance in self.watched():
+            if not instance.task_id:
+                times.append(instance.not_before_us)
+            elif is_ready(instance) and (self.is_updating or self.surplus):
+                healthy_at.append(instance.running_since_us + self.healthy_us)
+                if instance.failures:
+                    times.append(instance.running_since_us + self.backoff_max_us + 1)
+            if instance.successor is not None and instance.successor.running_since_us:
+                times.append(instance.successor.running_since_us + self.healthy_us)
 
         if self.behind or self.surplus:
             times += healthy_at
-        else:  # with nothing left to replace, only the last copy to become healthy changes anything
+        else:  # with nothing left to replace, only the last instance to become healthy changes anything
             times.append(max(healthy_at, default=0))
         return min((time for time in times if time > now_us), default=0)
 
     def progress(self, now_us: int) -> dict[str, Any]:
-        """The progress of the desired version: how many copies are `behind`, `healthy` (in any version), `missing`
+        """The progress of the desired version: how many instances are `behind`, `healthy` (in any version), `missing`
         (need an offer) or `waiting` (their replacement needs an offer); the consecutive failures to start; why the
         update has `stopped`, or a first version is `overdue`; and the `failure` for which one was rolled back."""
         watched = self.watched()
@@ -525,7 +526,7 @@ class ServiceState(DesiredService):
         return {
             "done": not self.is_updating,
             "behind": len(self.behind),
-            "healthy": len(self.members) - sum(not self.is_healthy(copy.running_since_us, now_us) for copy in watched),
+            "healthy": len(self.members) - sum(not self.is_healthy(instance.running_since_us, now_us) for instance in watched),
             "waiting": len(self._due_successors(now_us)),
             "missing": len(self.empty_slots(now_us)),
             "failures": trial.failures,
@@ -545,33 +546,33 @@ class ServiceState(DesiredService):
     def missing(self, now_us: int) -> list[Missing]:
         """The tasks that may be launched now: first for empty slots, then successors.
 
-        Successors go before the spare copies of a service that scales by itself. A successor may get its room from
-        others' preemptible work, which would take that room back from a spare copy, again and again.
+        Successors go before the spare instances of a service that scales by itself. A successor may get its room from
+        others' preemptible work, which would take that room back from a spare instance, again and again.
         """
         empty: dict[int, Missing] = {}
-        for copy in self.empty_slots(now_us):
-            version = self.version_for(copy)
-            if not self.lacks_volume(copy, version):
-                empty.setdefault(version.number, Missing(version, [], self._launch)).copies.append(copy)
+        for instance in self.empty_slots(now_us):
+            version = self.version_for(instance)
+            if not self.lacks_volume(instance, version):
+                empty.setdefault(version.number, Missing(version, [], self._launch)).instances.append(instance)
         groups = list(empty.values())
 
-        waiting = [copy for copy in self._due_successors(now_us) if not self.lacks_volume(copy, self.wanted)]
+        waiting = [instance for instance in self._due_successors(now_us) if not self.lacks_volume(instance, self.wanted)]
         if not waiting:
             return groups
 
         successors = Missing(self.wanted, waiting, self._launch_successor)
-        return [successors, *groups] if self.are_further_copies_spare else [*groups, successors]
+        return [successors, *groups] if self.are_further_instances_spare else [*groups, successors]
 
     @property
-    def are_further_copies_spare(self) -> bool:
+    def are_further_instances_spare(self) -> bool:
         """Whether the service scales by itself, and has its minimum."""
-        return self.spec.scale is not None and self.running >= self.spec.firm_copies
+        return self.spec.scale is not None and self.running >= self.spec.firm_instances
 
     def _due_successors(self, now_us: int) -> list[Copy]:
         """The slots whose successors may be launched now."""
         if now_us < self.trial.not_before_us:
             return []
-        return [copy for copy in self.watched() if _waits_for_successor(copy)]
+        return [instance for instance in self.watched() if _waits_for_successor(instance)]
 
     def place(self, offer: Offer, now_us: int, share: Sequence[Missing] | None = None) -> list[Task]:
         """The tasks to launch on this offer: those of `share`, by default all that are missing and fit."""
@@ -581,26 +582,26 @@ class ServiceState(DesiredService):
         if share is None:
             share = self.missing(now_us)
 
-        for version, copies, launch in share:
+        for version, instances, launch in share:
             if version.refusal(offer) is None:
-                bundles, available, room_bytes = version.fit(available, len(copies), room_bytes)
-                for copy, bundle in zip(copies, bundles, strict=False):
-                    task = launch(copy, version, Spot(offer.agent_id, bundle, version.spec.held_ports(bundle)))
-                    holder_of(copy, task.task_id).is_host_ephemeral = offer.is_ephemeral
-                    self._persist(copy)
+                bundles, available, room_bytes = version.fit(available, len(instances), room_bytes)
+                for instance, bundle in zip(instances, bundles, strict=False):
+                    task = launch(instance, version, Spot(offer.agent_id, bundle, version.spec.held_ports(bundle)))
+                    holder_of(instance, task.task_id).is_host_ephemeral = offer.is_ephemeral
+                    self._persist(instance)
                     tasks.append(task)
         return tasks
 
-    def _launch_successor(self, copy: Copy, version: Version, spot: Spot) -> Task:
-        successor = copy.successor
+    def _launch_successor(self, instance: Copy, version: Version, spot: Spot) -> Task:
+        successor = instance.successor
         assert successor is not None
-        task = self._next_task(copy, version, spot)
+        task = self._next_task(instance, version, spot)
         successor.task_id = task.task_id
         successor.agent_id = spot.agent_id
         successor.ports = spot.ports
         successor.unready_parts = version.parts
         successor.away = None
-        self._persist(copy)
+        self._persist(instance)
         return task
 
     # -- status updates ---------------------------------------------------------------------------------------------
@@ -609,7 +610,7 @@ class ServiceState(DesiredService):
         """Process an update of a task or a sidecar. Returns False if the task has no slot and should not run."""
         self.unconfirmed.discard(status.task_id)
         task_id, part = part_of(status.task_id)
-        # The copy keeps its slot, and serves nobody. That of an `every_host` service moves to no other host anyway.
+        # The instance keeps its slot, and serves nobody. That of an `every_host` service moves to no other host anyway.
         if self.spec.at_most_one and not self.spec.every_host and status.state is TaskState.UNREACHABLE:
             text = CUT_OFF.format(status.agent_id)
             status = replace(status, state=TaskState.RUNNING, healthy=False, source=Source.AGENT, message=text)
@@ -625,42 +626,42 @@ class ServiceState(DesiredService):
                 self._persist(left)
             return True
 
-        copy = self.by_task.get(task_id)
-        if copy is None:
+        instance = self.by_task.get(task_id)
+        if instance is None:
             self._on_returned(status)
             return part != MAIN  # a sidecar ends with its main task
 
         # Both are about the time before this update.
-        holder = holder_of(copy, task_id)
-        is_judged = self.is_updating and (holder is copy.successor or not self.is_behind(copy))
-        was_healthy = self.is_healthy(holder.running_since_us, now_us) and not (holder is copy and copy.ending)
+        holder = holder_of(instance, task_id)
+        is_judged = self.is_updating and (holder is instance.successor or not self.is_behind(instance))
+        was_healthy = self.is_healthy(holder.running_since_us, now_us) and not (holder is instance and instance.ending)
 
         if has_ended:
-            self._apply_end(copy, holder, status, now_us, is_judged)
+            self._apply_end(instance, holder, status, now_us, is_judged)
             is_unwell = is_own_fault(status)
         else:
-            self._update_readiness(copy, holder, status, now_us)
+            self._update_readiness(instance, holder, status, now_us)
             is_unwell = not holder.running_since_us and _is_to_blame(status)
 
         if is_judged and was_healthy and is_unwell:
             self._count_setback(task_id, status, now_us)
         return True
 
-    def _apply_end(self, copy: Copy, holder: Copy | Successor, status: Status, now_us: int, is_judged: bool) -> None:
+    def _apply_end(self, instance: Copy, holder: Copy | Successor, status: Status, now_us: int, is_judged: bool) -> None:
         """Process the end of a main task. `is_judged` says whether it counts against the rollout."""
         del self.by_task[status.task_id]
         if isinstance(holder, Successor):
-            self._successor_ended(copy, holder, status, now_us)
+            self._successor_ended(instance, holder, status, now_us)
             return
 
-        self._task_ended(copy, status, now_us)
-        if is_judged and self.former is not None and copy.failures >= self.spec.update.max_failures:
+        self._task_ended(instance, status, now_us)
+        if is_judged and self.former is not None and instance.failures >= self.spec.update.max_failures:
             self.fail_rollout(_describe(status))
-        if copy.successor is not None and not self.is_behind(copy):
-            self._fill_with(copy, copy.successor)
+        if instance.successor is not None and not self.is_behind(instance):
+            self._fill_with(instance, instance.successor)
 
-    def _update_readiness(self, copy: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
-        """A copy is ready while all its parts are. Its running time restarts when it recovers."""
+    def _update_readiness(self, instance: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
+        """An instance is ready while all its parts are. Its running time restarts when it recovers."""
         _, part = part_of(status.task_id)
         if status.state not in (TaskState.RUNNING, TaskState.KILLING) and not is_terminal(status.state):
             return
@@ -692,10 +693,10 @@ class ServiceState(DesiredService):
         if (was_ready or is_from_master) and fails_check and self.spec.volumes:
             self._recovering[holder.task_id] = now_us + RECOVERY_US
         if unready_parts != holder.unready_parts or is_now_ready != was_ready:
-            copy.failures = self.failures(copy, now_us)
+            instance.failures = self.failures(instance, now_us)
             holder.unready_parts = unready_parts
             holder.running_since_us = now_us if is_now_ready else 0
-            self._persist(self.copies[copy.index])
+            self._persist(self.instances[instance.index])
 
     def _count_setback(self, task_id: TaskId, status: Status, now_us: int) -> None:
         """Count that a healthy task of the new version has ended or turned unready."""
@@ -708,23 +709,23 @@ class ServiceState(DesiredService):
             else:
                 self.fail_rollout(_describe(status))
 
-    def _fill_with(self, copy: Copy, successor: Successor) -> None:
+    def _fill_with(self, instance: Copy, successor: Successor) -> None:
         """Fill an empty slot with the successor without waiting for its health: the slot needs that version anyway."""
         if successor.task_id:
-            self._take_over(copy, successor)
+            self._take_over(instance, successor)
         else:
-            copy.successor = None
-            self._persist(copy)
+            instance.successor = None
+            self._persist(instance)
 
-    def _successor_ended(self, copy: Copy, successor: Successor, status: Status, now_us: int) -> None:
+    def _successor_ended(self, instance: Copy, successor: Successor, status: Status, now_us: int) -> None:
         """Relaunch an ended successor. If it exited or lost its agent, it failed to start, so back off first."""
         if successor.is_alone:
-            self._keep_room(copy, successor, status, now_us)
-        copy.successor = Successor(since_us=successor.since_us, is_alone=successor.is_alone)
-        copy.successor.was_preempted = successor.was_preempted or status.is_preempted
+            self._keep_room(instance, successor, status, now_us)
+        instance.successor = Successor(since_us=successor.since_us, is_alone=successor.is_alone)
+        instance.successor.was_preempted = successor.was_preempted or status.is_preempted
         if status.state is TaskState.UNREACHABLE:
-            copy.successor.away = successor
-        self._persist(copy)
+            instance.successor.away = successor
+        self._persist(instance)
         if is_refused(status):
             self.trial.not_before_us = max(self.trial.not_before_us, now_us + self.backoff_us)
             self._persist_trial()
@@ -756,6 +757,6 @@ def _describe(status: Status) -> str:
     return f"{status.task_id}{state}: {status.message or status.reason}"
 
 
-def _waits_for_successor(copy: Copy) -> bool:
-    successor = copy.successor
-    return successor is not None and not successor.task_id and not (successor.is_alone and copy.task_id)
+def _waits_for_successor(instance: Copy) -> bool:
+    successor = instance.successor
+    return successor is not None and not successor.task_id and not (successor.is_alone and instance.task_id)

@@ -1,4 +1,4 @@
-"""Asks the leader before a ready copy is stopped (actors/master_parts/voluntary_stops.py). Pure.
+"""Asks the leader before a ready instance is stopped (actors/master_parts/voluntary_stops.py). Pure.
 
 Nothing is stored. Each step of the service says anew which tasks it would stop, and a permit holds for one step.
 """

@@ -1,4 +1,4 @@
-"""Gives a running copy its new templates, if they have `on_change = "nothing"` and nothing else differs. Pure.
+"""Gives a running instance its new templates, if they have `on_change = "nothing"` and nothing else differs. Pure.
 
 Only the slot's `edited_task` is stored. A restarted scheduler asks again, and a host with the files answers at once.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from mesos_actor.features.jobs.service.copies import Copy
+from mesos_actor.features.jobs.service.instances import Copy
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.features.jobs.service.version import MAIN
 from mesos_actor.protocol.ids import FrameworkId, OperationId, TaskId
@@ -16,25 +16,25 @@ from mesos_actor.protocol.messages.scheduler import EditTemplates, OperationResu
 EDIT = "edit-"
 """Begins the id of each request."""
 POLL_US = 250_000
-MAX_EDITED_COPIES = 20
-"""At a time. Further copies wait for their turn."""
+MAX_EDITED_INSTANCES = 20
+"""At a time. Further instances wait for their turn."""
 
 
 class TemplateEdits:
-    """The requests for the copies that the update edits now."""
+    """The requests for the instances that the update edits now."""
 
     def __init__(self, state: ServiceState) -> None:
         self._state = state
         self.ask_at_us = 0
         #: The id of each request without an answer -> its task.
         self._awaited: dict[str, TaskId] = {}
-        #: The tasks and sidecars that have the files of `_version`, while the rest of their copy does not.
+        #: The tasks and sidecars that have the files of `_version`, while the rest of their instance does not.
         self._done: set[TaskId] = set()
         self._version = state.version
 
-    def _lacking(self, copy: Copy) -> Iterator[tuple[TaskId, dict[str, str]]]:
+    def _lacking(self, instance: Copy) -> Iterator[tuple[TaskId, dict[str, str]]]:
         for part, texts in self._state.wanted.editable_texts().items():
-            task_id = copy.task_id if part == MAIN else TaskId(f"{copy.task_id}:{part}")
+            task_id = instance.task_id if part == MAIN else TaskId(f"{instance.task_id}:{part}")
             if task_id not in self._done:
                 yield task_id, texts
 
@@ -51,8 +51,8 @@ class TemplateEdits:
             return
 
         self.ask_at_us = now_us + POLL_US
-        for copy in self._state.editing[:MAX_EDITED_COPIES]:
-            for task_id, texts in self._lacking(copy):
+        for instance in self._state.editing[:MAX_EDITED_INSTANCES]:
+            for task_id, texts in self._lacking(instance):
                 if task_id not in self._awaited.values():
                     operation_id = OperationId(f"{EDIT}{now_us}-{len(self._awaited)}")
                     self._awaited[operation_id] = task_id
@@ -69,6 +69,6 @@ class TemplateEdits:
             return
 
         self._done.add(task_id)
-        for copy in state.editing:
-            if not any(self._lacking(copy)):
-                state.finish_edit(copy, now_us)
+        for instance in state.editing:
+            if not any(self._lacking(instance)):
+                state.finish_edit(instance, now_us)

@@ -20,7 +20,7 @@ from mesos_actor.protocol.messages.values import Command, Offer, Task
 from mesos_actor.protocol.resources.bundle import Resources, port_resources
 
 MAIN = ""
-"""The name of the main task among the parts of a copy."""
+"""The name of the main task among the parts of an instance."""
 NUMBERS_BYTES = 256
 """Size allowed for a task beyond its command and resources: the numbers in its id and environment."""
 PORT_BYTES = 128
@@ -49,7 +49,7 @@ class Version:
         self.command = spec.to_command()
         self.borrowed = parse_mounts(spec.mounts, spec.role, where)
         self.resources = spec.total_resources(where)
-        #: What a demand says of one copy: its scalars and fixed ports.
+        #: What a demand says of one instance: its scalars and fixed ports.
         self.shape = self.resources + port_resources(spec.fixed_ports())
         self.constraints = spec.parsed_constraints(where)
         if spec.every_host:
@@ -58,17 +58,17 @@ class Version:
         self.limits = spec.task_limits(where)
         self.checks = spec.checks(where)
         self.sidecars = spec.sample_sidecars()
-        #: The tasks that must all be ready for a copy to be.
+        #: The tasks that must all be ready for an instance to be.
         self.parts = (MAIN, *(sidecar.name for sidecar in spec.sidecar))
         self.grace_ms = duration_ms(spec.kill_grace, where)
 
     def runs_the_same_as(self, other: Version) -> bool:
         """Whether both versions run identical tasks. Notation (`1GiB`, `1024`) and service-level settings (number of
-        copies, update policy) are ignored."""
+        instances, update policy) are ignored."""
         return self._fixed_identity() == other._fixed_identity() and self.editable_texts() == other.editable_texts()
 
     def differs_only_in_texts(self, other: Version) -> bool:
-        """Whether a running copy can move between both versions by getting other `editable_texts`."""
+        """Whether a running instance can move between both versions by getting other `editable_texts`."""
         return bool(self.editable_texts()) and self._fixed_identity() == other._fixed_identity()
 
     def editable_texts(self) -> dict[str, dict[str, str]]:
@@ -145,7 +145,7 @@ class Version:
         return size_bytes + max(task_bytes(Task(task_id=TaskId(""), resources=bundle)) for bundle in bundles)
 
     def task(self, task_id: TaskId, index: int, resources: Resources, ports: tuple[int, ...], launch: int) -> Task:
-        """The task of this version for copy `index`. `ports` are the values of its PORT0, PORT1, ..."""
+        """The task of this version for instance `index`. `ports` are the values of its PORT0, PORT1, ..."""
         command = self.spec.command_with_ports(self.command, ports)
         command.env[INDEX] = str(index)
         command.env[LAUNCH] = str(launch)

@@ -1,12 +1,12 @@
-"""The volumes of a service's copies. A copy is placed once, and from then on runs only where its volume is.
+"""The volumes of a service's instances. An instance is placed once, and from then on runs only where its volume is.
 
-The agent of each volume, the copy's home, is persisted before the volume is created. The leader's query `volumes`
-corrects it: a copy adopts a volume that an earlier service of its name left, and is placed anew if its volume was never
-created, was destroyed, or is on an agent that is gone. While the agent is only away, the copy waits. No volume is
-created while an agent that may have it is away. All volumes of a copy have one home, where a missing one is created.
+The agent of each volume, the instance's home, is persisted before the volume is created. The leader's query `volumes`
+corrects it: an instance adopts a volume that an earlier service of its name left, and is placed anew if its volume was never
+created, was destroyed, or is on an agent that is gone. While the agent is only away, the instance waits. No volume is
+created while an agent that may have it is away. All volumes of an instance have one home, where a missing one is created.
 
-A service's only copy has no peer from which it could fill a new volume. So if a volume that it has used is missing, the
-copy waits for its owner's `retry`. It does so even once the volume exists again, since a restore may be half done.
+A service's only instance has no peer from which it could fill a new volume. So if a volume that it has used is missing, the
+instance waits for its owner's `retry`. It does so even once the volume exists again, since a restore may be half done.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.reservations import plans
 from mesos_actor.features.jobs.placement import named_ports
-from mesos_actor.features.jobs.service.copies import Copy, Spot
-from mesos_actor.features.jobs.service.identities import CopyIdentities
+from mesos_actor.features.jobs.service.instances import Copy, Spot
+from mesos_actor.features.jobs.service.identities import InstanceIdentities
 from mesos_actor.features.jobs.service.state import Missing, ServiceState
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.features.jobs.specs.sections import VolumeTable
@@ -36,9 +36,9 @@ from mesos_actor.protocol.resources.bundle import Resources
 
 _IN_USE = "the volume is in use, or on offer to another job"
 ASK_AGAIN_US = 5_000_000
-"""Interval of the query while a copy is missing."""
+"""Interval of the query while an instance is missing."""
 ASK_WHILE_MOVING_US = 500_000
-MAX_COPIES_PER_OFFER = 100
+MAX_INSTANCES_PER_OFFER = 100
 MAX_NOTES = 10
 _HOME = "home/"
 _FURTHER = "+"
@@ -52,7 +52,7 @@ class _Refusal(NamedTuple):
 
 
 class ServiceVolumes:
-    """`homes` maps the index of a copy to the agent of its volume."""
+    """`homes` maps the index of an instance to the agent of its volume."""
 
     def __init__(self, state: ServiceState, kept: Mapping[str, bytes], persist: Callable[[str, bytes | None], None]):
         self._state = state
@@ -60,30 +60,30 @@ class ServiceVolumes:
         self.homes = {
             int(key[len(_HOME) :]): AgentId(data.decode()) for key, data in kept.items() if key.startswith(_HOME)
         }
-        self.identities = CopyIdentities(state, kept, persist)
+        self.identities = InstanceIdentities(state, kept, persist)
         self.may_create: set[int] = set()
-        """The copies for which the leader has listed no volume, when it had heard from all agents that it expects."""
+        """The instances for which the leader has listed no volume, when it had heard from all agents that it expects."""
         self.ask_at_us = 0
         self.prefix = ""
         """What the ids of all volumes in the latest query begin with."""
         #: the volumes of the versions that could run at that query
         self._tables: dict[str, VolumeTable] = {}
-        #: the ids of the volumes that its answer lacks, although their copies have homes
+        #: the ids of the volumes that its answer lacks, although their instances have homes
         self._absent: set[str] = set()
-        #: the id of the latest query, and the generations of the copies that had no task then
+        #: the id of the latest query, and the generations of the instances that had no task then
         self._query_id = ""
         self._idle_generations: dict[int, int] = {}
-        #: index -> why the copy did not fit the last offer of its home
+        #: index -> why the instance did not fit the last offer of its home
         self._obstacles: dict[int, str] = {}
-        #: index -> why the leader refused the last operation for the copy
+        #: index -> why the leader refused the last operation for the instance
         self._refusals: dict[int, _Refusal] = {}
-        #: index -> what follows _FURTHER in the id of one of the copy's latest operations -> its volume
+        #: index -> what follows _FURTHER in the id of one of the instance's latest operations -> its volume
         self._operated: dict[int, dict[str, str]] = {}
-        #: index -> why a copy without a home may not create its volume
+        #: index -> why an instance without a home may not create its volume
         self._doubts: dict[int, str] = {}
         #: the ids of the volumes that stay larger than their tables say, because their data would not fit
         self._oversized: set[str] = set()
-        #: the copies whose volumes are being moved
+        #: the instances whose volumes are being moved
         self._moving: set[int] = set()
         self._asked_us = 0
 
@@ -99,7 +99,7 @@ class ServiceVolumes:
 
     def next_query_id(self, now_us: int) -> str:
         """The id of a query to send now; empty if none is due."""
-        idle = {copy.index: copy.generation for copy in self._state.watched() if _is_idle(copy)}
+        idle = {instance.index: instance.generation for instance in self._state.watched() if _is_idle(instance)}
         if now_us < self.ask_at_us and idle.items() <= self._idle_generations.items():
             return ""
         self.ask_at_us = now_us + ASK_AGAIN_US
@@ -115,7 +115,7 @@ class ServiceVolumes:
         return self._query_id
 
     def apply_rows(self, result: QueryResult) -> bool:
-        """Correct the homes by the answer to the latest query. Returns whether a copy may now be placed differently."""
+        """Correct the homes by the answer to the latest query. Returns whether an instance may now be placed differently."""
         if result.operation_id != self._query_id:
             return False
 
@@ -135,9 +135,9 @@ class ServiceVolumes:
             agents = list(dict.fromkeys(agent for name in volume_ids for agent in agents_by_volume.get(name, ())))
             home = self.homes.get(index)
             # A launch since the query may have created a volume that the answer lacks.
-            is_current = self._state.copies[index].generation == generation and is_whole
+            is_current = self._state.instances[index].generation == generation and is_whole
             if is_current and home not in silent and (home or not silent):
-                self._check_for_loss(self._state.copies[index], volume_ids, agents_by_volume.keys())
+                self._check_for_loss(self._state.instances[index], volume_ids, agents_by_volume.keys())
             if is_current and home not in (*agents, *silent):
                 if len(agents) == 1:
                     self._set_home(index, agents[0])
@@ -151,7 +151,7 @@ class ServiceVolumes:
         return before != (self.may_create, self.homes, self._absent, self.lost(), self._moving)
 
     def _follow_moves(self, rows: Sequence[Mapping[str, Any]]) -> None:
-        """Give each copy the home to which its volume has moved, even if the old home is away."""
+        """Give each instance the home to which its volume has moved, even if the old home is away."""
         moves = {row["volume_id"]: row for row in rows if "move" in row}
         self._moving = set()
         for index in self._idle_generations if moves else ():
@@ -163,29 +163,29 @@ class ServiceVolumes:
             elif "moved_from" in row and self.homes.get(index) in (None, row["moved_from"]):
                 self._set_home(index, AgentId(row["agent_id"]))
 
-    def _check_for_loss(self, copy: Copy, volume_ids: Sequence[str], existing: AbstractSet[str]) -> None:
-        if copy.lost_volumes:
+    def _check_for_loss(self, instance: Copy, volume_ids: Sequence[str], existing: AbstractSet[str]) -> None:
+        if instance.lost_volumes:
             return
 
         found = existing & set(volume_ids)
-        needed = {mount.volume_id for mount in self._state.spec.own_mounts(copy.index)}
-        lost = needed.intersection(copy.used_volumes) - found
+        needed = {mount.volume_id for mount in self._state.spec.own_mounts(instance.index)}
+        lost = needed.intersection(instance.used_volumes) - found
         if self._state.spec.instances > 1:
             lost = set()
-        self._state.set_volumes(copy, used=found | lost, lost=lost)
+        self._state.set_volumes(instance, used=found | lost, lost=lost)
 
     def note_running(self, task_id: TaskId) -> None:
         """A task that runs has its volumes, and may write to them."""
-        copy = self._state.by_task.get(task_id)
-        if copy is not None:
-            version = self._state.version_for(copy) if copy.task_id == task_id else self._state.wanted
-            volume_ids = (mount.volume_id for mount in version.spec.own_mounts(copy.index))
-            self._state.set_volumes(copy, used=(*copy.used_volumes, *volume_ids), lost=())
-            self.identities.note_running(copy.index)
+        instance = self._state.by_task.get(task_id)
+        if instance is not None:
+            version = self._state.version_for(instance) if instance.task_id == task_id else self._state.wanted
+            volume_ids = (mount.volume_id for mount in version.spec.own_mounts(instance.index))
+            self._state.set_volumes(instance, used=(*instance.used_volumes, *volume_ids), lost=())
+            self.identities.note_running(instance.index)
 
     def lost(self) -> list[str]:
-        """The ids of the volumes for whose owner a copy waits."""
-        return [volume_id for copy in self._state.watched() for volume_id in copy.lost_volumes]
+        """The ids of the volumes for whose owner an instance waits."""
+        return [volume_id for instance in self._state.watched() for volume_id in instance.lost_volumes]
 
     def retry_lost(self, *, accepts_empty: bool) -> None:
         """Look for the lost volumes again. One that is still missing is created if the owner `accepts_empty`, and is
@@ -193,12 +193,12 @@ class ServiceVolumes:
         if accepts_empty and not self.lost():
             raise InvalidInput(f"--empty: {self._state.spec.name} has lost no volume; see: mesos-actor volume list")
 
-        for copy in self._state.watched():
-            if copy.lost_volumes:
-                forgotten = copy.lost_volumes if accepts_empty else ()
-                self._state.set_volumes(copy, used=set(copy.used_volumes).difference(forgotten), lost=())
+        for instance in self._state.watched():
+            if instance.lost_volumes:
+                forgotten = instance.lost_volumes if accepts_empty else ()
+                self._state.set_volumes(instance, used=set(instance.used_volumes).difference(forgotten), lost=())
                 # Nothing may be created on the word of an earlier answer.
-                self.may_create.discard(copy.index)
+                self.may_create.discard(instance.index)
                 self._absent = set()
                 self._query_id = ""
                 self.ask_at_us = 0
@@ -212,79 +212,79 @@ class ServiceVolumes:
             volume_id = self._operated.get(index, {}).get(result.operation_id.partition(_FURTHER)[2], "")
             self._refusals[index] = _Refusal(result.text, result.cause, volume_id)
 
-    def waits_for(self, copy: Copy) -> str:
-        """Why a copy without a task is not placed like any other; empty if it is."""
-        if not _is_idle(copy):
+    def waits_for(self, instance: Copy) -> str:
+        """Why an instance without a task is not placed like any other; empty if it is."""
+        if not _is_idle(instance):
             return ""
-        if copy.index in self._moving:
+        if instance.index in self._moving:
             return "its volume is being moved"
-        if copy.index in self._refusals:
-            return f"its volume was refused: {self._refusals[copy.index].text}"
-        if copy.failures:
+        if instance.index in self._refusals:
+            return f"its volume was refused: {self._refusals[instance.index].text}"
+        if instance.failures:
             return ""
-        if copy.index not in self.homes:
-            if copy.index in self.may_create:
+        if instance.index not in self.homes:
+            if instance.index in self.may_create:
                 return ""
-            return self._doubts.get(copy.index, _doubt((), ()))
+            return self._doubts.get(instance.index, _doubt((), ()))
 
-        reason = f"its volume is on {self.homes[copy.index]}"
-        if copy.index in self._obstacles:
-            reason += f": {self._obstacles[copy.index]}"
+        reason = f"its volume is on {self.homes[instance.index]}"
+        if instance.index in self._obstacles:
+            reason += f": {self._obstacles[instance.index]}"
         return reason
 
     # -- launching
 
     def split(self, missing: Sequence[Missing], offers: Sequence[Offer]) -> tuple[list[list[Missing]], list[Missing]]:
-        """Return (for each offer, the missing copies whose home it is; the copies that may be placed anywhere)."""
+        """Return (for each offer, the missing instances whose home it is; the instances that may be placed anywhere)."""
         at_home = [self._at_home_on(offer.agent_id, missing) for offer in offers]
-        anywhere = _filter_copies(missing, lambda copy: copy.index in self.may_create and copy.index not in self.homes)
+        anywhere = _filter_instances(missing, lambda instance: instance.index in self.may_create and instance.index not in self.homes)
         return at_home, anywhere
 
     def _at_home_on(self, agent_id: AgentId, missing: Sequence[Missing]) -> list[Missing]:
-        return _filter_copies(missing, lambda copy: self.homes.get(copy.index) == agent_id)
+        return _filter_instances(missing, lambda instance: self.homes.get(instance.index) == agent_id)
 
     def place(self, offer: Offer, share: Sequence[Missing]) -> Iterator[Launch]:
-        """Launch the copies of `share` that fit, each after the operations that create or resize its volume."""
+        """Launch the instances of `share` that fit, each after the operations that create or resize its volume."""
         free = offer.resources
         room_bytes = MAX_TASKS_BYTES
-        for version, copies, launch in share:
-            for copy in filter(_is_idle, copies[: MAX_COPIES_PER_OFFER // len(version.spec.volumes)]):
+        for version, instances, launch in share:
+            for instance in filter(_is_idle, instances[: MAX_INSTANCES_PER_OFFER // len(version.spec.volumes)]):
                 try:
-                    plan, volume = self._plan_volumes(offer, free, version, copy)
+                    plan, volume = self._plan_volumes(offer, free, version, instance)
                     rest = plans.after(plan, free) - volume
-                    ports = self.identities.choose_ports(copy.index, version.spec, offer.agent_id, rest)
+                    ports = self.identities.choose_ports(instance.index, version.spec, offer.agent_id, rest)
                     usable = _with_only_ports(rest, {*ports, *version.spec.fixed_ports()})
                     bundles, _, room_bytes = version.fit(usable, 1, room_bytes)
                     if not bundles:
                         raise InvalidInput(f"{version.resources.with_units()} and its ports are not free there")
                 except InvalidInput as error:
-                    self._obstacles[copy.index] = str(error)
+                    self._obstacles[instance.index] = str(error)
                     continue
 
                 free = rest - bundles[0]
-                self._obstacles.pop(copy.index, None)
-                is_early = bool(plan) and self._refusals.get(copy.index, _Refusal()).cause == "unmeasured"
+                self._obstacles.pop(instance.index, None)
+                is_early = bool(plan) and self._refusals.get(instance.index, _Refusal()).cause == "unmeasured"
                 if not is_early:
-                    self._refusals.pop(copy.index, None)
-                if copy.index not in self.homes:
-                    self._set_home(copy.index, offer.agent_id)
+                    self._refusals.pop(instance.index, None)
+                if instance.index not in self.homes:
+                    self._set_home(instance.index, offer.agent_id)
 
                 self._absent.difference_update(entry.volume_id for entry in volume)
                 yield from (Launch((), preceded_by=operation) for operation in plan)
                 if is_early:
                     continue  # the task would fail with the operation, and count against the update
-                self.identities.note_launch(copy.index, version.spec, offer, ports)
-                task = launch(copy, version, Spot(offer.agent_id, bundles[0] + volume, ports))
+                self.identities.note_launch(instance.index, version.spec, offer, ports)
+                task = launch(instance, version, Spot(offer.agent_id, bundles[0] + volume, ports))
                 yield from launches([task])
 
     def are_in_use(self, share: Sequence[Missing]) -> bool:
-        """Whether the last offer lacked the volume of each of these copies, so that only a larger one can help."""
-        return {self._obstacles.get(copy.index) for group in share for copy in group.copies} == {_IN_USE}
+        """Whether the last offer lacked the volume of each of these instances, so that only a larger one can help."""
+        return {self._obstacles.get(instance.index) for group in share for instance in group.instances} == {_IN_USE}
 
     def _plan_volumes(
-        self, offer: Offer, free: Resources, version: Version, copy: Copy
+        self, offer: Offer, free: Resources, version: Version, instance: Copy
     ) -> tuple[plans.Plan, Resources]:
-        """The operations for the volumes of a copy, and the volumes after them. Raises InvalidInput."""
+        """The operations for the volumes of an instance, and the volumes after them. Raises InvalidInput."""
         spec = version.spec
         refusal = version.refusal(offer)
         if refusal:
@@ -293,14 +293,14 @@ class ServiceVolumes:
         plan: plans.Plan = []
         volumes = Resources()
         for table in spec.volumes:
-            steps = self._plan_volume(free, table, copy.index)
+            steps = self._plan_volume(free, table, instance.index)
             free = plans.after(steps, free)
-            volumes += free.reserved(spec.role).volumes(table.id_of(spec.name, copy.index))
+            volumes += free.reserved(spec.role).volumes(table.id_of(spec.name, instance.index))
             if steps:  # only a volume's first operation gets an id, and so an answer
                 suffix = f"{_FURTHER}{len(plan)}" if plan else ""
-                operated = self._operated.setdefault(copy.index, {})
-                operated[suffix.removeprefix(_FURTHER)] = table.id_of(spec.name, copy.index)
-                plan += [replace(steps[0], operation_id=f"{copy.index}/{copy.generation}{suffix}"), *steps[1:]]
+                operated = self._operated.setdefault(instance.index, {})
+                operated[suffix.removeprefix(_FURTHER)] = table.id_of(spec.name, instance.index)
+                plan += [replace(steps[0], operation_id=f"{instance.index}/{instance.generation}{suffix}"), *steps[1:]]
         return plan, volumes
 
     def _plan_volume(self, free: Resources, table: VolumeTable, index: int) -> plans.Plan:
@@ -345,7 +345,7 @@ def _with_only_ports(free: Resources, numbers: AbstractSet[int]) -> Resources:
 
 
 def _doubt(agents: Sequence[AgentId], silent_hosts: Sequence[str]) -> str:
-    """Why a copy has no home, given the agents that have its volume and the hosts whose volumes are not known."""
+    """Why an instance has no home, given the agents that have its volume and the hosts whose volumes are not known."""
     if len(agents) > 1:
         return f"its volume exists on {agents[0]} and on {agents[1]}; destroy the volume that is not needed"
     if silent_hosts:
@@ -353,10 +353,10 @@ def _doubt(agents: Sequence[AgentId], silent_hosts: Sequence[str]) -> str:
     return "the leader has not listed the volumes of its role yet"
 
 
-def _is_idle(copy: Copy) -> bool:
-    return not copy.task_id and not (copy.successor is not None and copy.successor.task_id)
+def _is_idle(instance: Copy) -> bool:
+    return not instance.task_id and not (instance.successor is not None and instance.successor.task_id)
 
 
-def _filter_copies(missing: Sequence[Missing], wanted: Callable[[Copy], bool]) -> list[Missing]:
-    chosen = (group._replace(copies=list(filter(wanted, group.copies))) for group in missing)
-    return [group for group in chosen if group.copies]
+def _filter_instances(missing: Sequence[Missing], wanted: Callable[[Copy], bool]) -> list[Missing]:
+    chosen = (group._replace(instances=list(filter(wanted, group.instances))) for group in missing)
+    return [group for group in chosen if group.instances]

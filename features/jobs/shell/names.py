@@ -1,7 +1,7 @@
 """What the word for a job or a task means, for every command that takes one.
 
-In this order, a word is: a job's id or number; the id of a live task; a job's name, or `NAME.ROLE`; an instance or a
-copy, `web.0`; a job that only the history remembers; the id of an ended task; the beginning of just one job's
+In this order, a word is: a job's id or number; the id of a live task; a job's name, or `NAME.ROLE`; an instance or an
+instance, `web.0`; a job that only the history remembers; the id of an ended task; the beginning of just one job's
 name or id, or of one task's id. Of several that have ended, it means the newest. An instance means its latest attempt;
 the first, whose id is the instance's name, is `web.0.0`. Among colleagues' jobs of one name, it means the asker's own,
 however old that is. The same holds for their instances, and `12.0` is the instance 0 of job 12. A number is never read

@@ -67,13 +67,13 @@ SERVICE = Entrance(
     "a service",
     {
         "time_limit idle_limit warn_before warn_signal retries requeues": (
-            "its copies run until they are stopped, and always restart; for work that ends, write a [[task]]"
+            "its instances run until they are stopped, and always restart; for work that ends, write a [[task]]"
         ),
-        f"{_OF_A_SWEEP} gang start_timeout": "its copies are alike and independent; set instances",
+        f"{_OF_A_SWEEP} gang start_timeout": "its instances are alike and independent; set instances",
         _FILES: "it saves no files; read output with: mesos-actor logs",
-        "checkpoint checkpoint_wait": "its copies keep their files in volumes; see [[volume]]",
+        "checkpoint checkpoint_wait": "its instances keep their files in volumes; see [[volume]]",
         "hold start_at nice": "it does not wait in the batches' queue; apply the file when the service is due",
-        "preemptible revocable exclusive": "its copies keep exactly what they request; see priority and scale",
+        "preemptible revocable exclusive": "its instances keep exactly what they request; see priority and scale",
     },
     "unasked",
 )

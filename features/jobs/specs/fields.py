@@ -59,7 +59,7 @@ Size = Annotated[Amount, msgspec.Meta(title="size")]
 
 MAX_INSTANCES = 1_000_000
 """The most tasks one batch may have."""
-MAX_COPIES = 100_000
+MAX_SERVICE_INSTANCES = 100_000
 """The most tasks one service may have."""
 MAX_STEM_CHARS = 48
 """How much of a name becomes a part of the tasks' ids."""

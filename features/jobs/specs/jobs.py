@@ -74,7 +74,7 @@ MAX_GROUPS = 100_000
 
 
 class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One group of a batch: `instances` copies, distinguished by MESOS_ACTOR_INDEX (0, 1, …) in their environment."""
+    """One group of a batch: its `instances` are distinguished by MESOS_ACTOR_INDEX (0, 1, …) in their environment."""
 
     name: str
     """The name of this group of tasks, for `after`. The ids of its tasks begin with this name."""

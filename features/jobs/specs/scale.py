@@ -1,4 +1,4 @@
-"""A service's table `scale`: the number that its copies follow, and their bounds."""
+"""A service's table `scale`: the number that its instances follow, and their bounds."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Literal
 
 import msgspec
 
-from mesos_actor.features.jobs.specs.fields import MAX_COPIES, Amount, Duration, check_range, check_text
+from mesos_actor.features.jobs.specs.fields import MAX_SERVICE_INSTANCES, Amount, Duration, check_range, check_text
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_error
@@ -29,11 +29,11 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """Autoscaling. Exactly one of `cpu`, `http`, `https`, `command` and `shell` is given."""
 
     min: int = 1
-    """The minimum number of copies, with which a new service starts. The minimum may be 0."""
+    """The minimum number of instances, with which a new service starts. The minimum may be 0."""
     max: int
-    """The maximum number of copies."""
+    """The maximum number of instances."""
     cpu: float | None = None
-    """The part of its `cpus` that a copy should use on average."""
+    """The part of its `cpus` that an instance should use on average."""
     http: str = ""
     """A path to request from each ready task. Without `json` or `metric`, the response is just a number."""
     https: str = ""
@@ -48,9 +48,9 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     metric: str = ""
     """The name of the load's metric in Prometheus' text format, with labels if needed. Matching series are added up."""
     per_copy: Amount | None = None
-    """How much load one copy handles; default: 1. For example, a load of 50 with `per_copy = 10` needs 5 copies."""
+    """How much load one instance handles; default: 1. For example, a load of 50 with `per_copy = 10` needs 5 instances."""
     job: str = ""
-    """The name or number of another service or batch, whose tasks are asked in place of this service's copies."""
+    """The name or number of another service or batch, whose tasks are asked in place of this service's instances."""
     combine: Literal["sum", "max", "any"] | None = None
     """How the answers of several tasks are combined: the `sum` (the default for HTTP), the `max`, or `any` one (for
     commands)."""
@@ -63,7 +63,7 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     timeout: Duration | None = None
     """How long to wait for a task's answer; default: 5s, at most 30s."""
     down_after: Duration = "5m"
-    """Copies stop only when they have not been needed for this long."""
+    """Instances stop only when they have not been needed for this long."""
 
     @property
     def kind(self) -> str:
@@ -86,20 +86,20 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     @property
     def combination(self) -> Literal["sum", "max", "any"]:
-        """A command usually reads something that all copies share, whose sum would grow with each copy."""
+        """A command usually reads something that all instances share, whose sum would grow with each instance."""
         return self.combine or ("any" if self.kind == COMMAND else "sum")
 
     @property
     def needs_probe_task(self) -> bool:
-        """Whether there may be neither a copy nor another job to ask."""
+        """Whether there may be neither an instance nor another job to ask."""
         return not self.min and not self.job
 
-    def bounded(self, copies: int) -> int:
+    def bounded(self, instances: int) -> int:
         """Return the nearest number from `min` to `max`."""
-        return max(self.min, min(copies, self.max))
+        return max(self.min, min(instances, self.max))
 
     def per_copy_milli(self, millicpus: int) -> int:
-        """How much of the number a copy with these cpus handles, in thousandths. Raises InvalidInput."""
+        """How much of the number an instance with these cpus handles, in thousandths. Raises InvalidInput."""
         if self.cpu is not None:
             return round(self.cpu * millicpus)
         return milli_of("scale.per_copy", 1 if self.per_copy is None else self.per_copy, sized=False)
@@ -119,19 +119,19 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         return Gauge(check, "" if self.port is None else str(self.port), self.json, self.metric)
 
     def check(self, millicpus: int) -> None:
-        """Raise InvalidInput for the first invalid field, in a service whose copies have these cpus."""
-        check_range(self.min, 0, MAX_COPIES, "scale.min")
-        check_range(self.max, max(1, self.min), MAX_COPIES, "scale.max")
+        """Raise InvalidInput for the first invalid field, in a service whose instances have these cpus."""
+        check_range(self.min, 0, MAX_SERVICE_INSTANCES, "scale.min")
+        check_range(self.max, max(1, self.min), MAX_SERVICE_INSTANCES, "scale.max")
         duration_ms(self.down_after, "scale.down_after")
         if self.interval_ms < MIN_INTERVAL_MS:
             raise InvalidInput(f"scale.interval: {shown(self.interval)} is too short; give 1s or more")
 
         self._check_source()
         if self.cpu is not None and not 0 < self.cpu <= 1:
-            raise InvalidInput(f"scale.cpu: {self.cpu:g} is not a part of a copy's cpus; write 0.7 for 70%")
+            raise InvalidInput(f"scale.cpu: {self.cpu:g} is not a part of an instance's cpus; write 0.7 for 70%")
         if self.per_copy_milli(millicpus) <= 0:
             key = CPU if self.kind == CPU else "per_copy"
-            raise InvalidInput(f"scale.{key}: a copy would handle nothing; give it more than 0")
+            raise InvalidInput(f"scale.{key}: an instance would handle nothing; give it more than 0")
 
     def _check_source(self) -> None:
         for key in _UNUSED_KEYS.get(self.kind, ()):
@@ -139,7 +139,7 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
                 raise InvalidInput(f"scale.{key}: has no meaning with `{self.kind}`; leave it out")
         if self.needs_probe_task and self.kind != COMMAND:
             raise InvalidInput(
-                "scale.min: with 0 copies there is no copy to ask; set scale.min to 1, or take the number from a "
+                "scale.min: with 0 instances there is no instance to ask; set scale.min to 1, or take the number from a "
                 "`command`, or by `http` from another `job`"
             )
         if "://" in (self.http or self.https).partition("?")[0]:

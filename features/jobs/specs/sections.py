@@ -38,19 +38,19 @@ from mesos_actor.protocol.validation.checks import RANGES, check_error
 from mesos_actor.protocol.validation.container import container_error
 from mesos_actor.protocol.validation.network import MAX_PORT, MAX_PORTS
 
-MAX_COPIES = 500
-"""Volumes of all copies of a service: one page of the query `volumes` lists them all."""
+MAX_INSTANCE_VOLUMES = 500
+"""Volumes of all instances of a service: one page of the query `volumes` lists them all."""
 
 
 class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A persistent volume for each copy."""
+    """A persistent volume for each instance."""
 
     name: str
-    """The volume's name. The volume of copy N is called `SERVICE.NAME.N`."""
+    """The volume's name. The volume of instance N is called `SERVICE.NAME.N`."""
     size: Size
-    """The size of each copy's volume."""
+    """The size of each instance's volume."""
     path: str = ""
-    """Where the copy sees the volume: a name in its sandbox or, with an image, any path. Default: `name`."""
+    """Where the instance sees the volume: a name in its sandbox or, with an image, any path. Default: `name`."""
     disk: str = ""
     """The directory of an additional disk of the hosts. Default: the disk of their work directories."""
 
@@ -60,12 +60,12 @@ class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         return milli_of("volume.size", self.size, sized=True)
 
     def id_of(self, service: str, index: int) -> str:
-        """The id of the volume of a copy."""
+        """The id of the volume of an instance."""
         return f"{service}.{self.name}.{index}"
 
     def check(self, service: str) -> None:
         """Raises InvalidInput."""
-        problem = volume_id_error(self.name) or volume_id_error(self.id_of(service, MAX_COPIES))
+        problem = volume_id_error(self.name) or volume_id_error(self.id_of(service, MAX_INSTANCE_VOLUMES))
         if problem:
             raise InvalidInput(f"volume.name: {problem}")
         if not 0 < self.size_milli <= MAX_SCALAR_MILLI:
@@ -77,13 +77,13 @@ class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 
 def check_volumes(volumes: Sequence[VolumeTable], service: str, instances: int) -> None:
-    """Raise InvalidInput unless each of `instances` copies can have these volumes."""
+    """Raise InvalidInput unless each of so many instances can have these volumes."""
     for volume in volumes:
         volume.check(service)
     if len({volume.name for volume in volumes}) < len(volumes):
         raise InvalidInput("volume.name: used twice; give each volume its own name")
 
-    most = MAX_COPIES // len(volumes)
+    most = MAX_INSTANCE_VOLUMES // len(volumes)
     if instances > most:
         what = "a volume" if len(volumes) == 1 else f"{len(volumes)} volumes"
         raise InvalidInput(f"instances: {instances} is more than the {most} of a service with {what}")

@@ -1,4 +1,4 @@
-"""Sidecars in specs: further commands that form a task group with each instance of a batch or copy of a service.
+"""Sidecars in specs: further commands that form a task group with each instance of a batch or a service.
 
 A scheduler places the group as one task, and tracks only the main task. The agent ends the sidecars after that task,
 and fails that task if a sidecar fails.
@@ -27,7 +27,7 @@ from mesos_actor.protocol.resources.text import shown
 
 MAX_SIDECARS = 10
 MAX_GROUPS_PER_VERSION = 300
-"""Copies with sidecars of one version in one Accept, which has at most 1,000 operations."""
+"""Instances with sidecars of one version in one Accept, which has at most 1,000 operations."""
 _INHERITED = re.compile(r"PORT\d+|PORT_[A-Z0-9_]+|MESOS_ACTOR_(INDEX|ITEM)").fullmatch
 OF_THE_MAIN_TASK = ("ports", "constraints", "gpu_model", "gpu_mem", "placement", "max_agent_losses", "readiness_check")
 

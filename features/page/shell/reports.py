@@ -174,7 +174,7 @@ def _failure(request: ReadReport, text: str) -> OperationResult:
 
 
 async def _read_drawn(client: Client, job: JobRow, rights: ReadRights) -> list[_DrawnTask]:
-    """Tasks that were replaced count too: the copy that has crashed shows a service's leak best."""
+    """Tasks that were replaced count too: the instance that has crashed shows a service's leak best."""
     readable: list[TaskRow] = []
     for attempt in await attempts_of(client, job):
         tasks = await tasks_of_attempt(client, JobTarget(attempt), MAX_TASKS)

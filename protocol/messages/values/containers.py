@@ -95,7 +95,7 @@ class ContainerSpec(Value, frozen=True):
     init: bool | None = None
     """Whether a small init is process 1, instead of the command. None: yes, except in Docker Engine."""
     healthcheck: bool = True
-    """Whether the image's HEALTHCHECK is the readiness check of a service's copy that has no check of its own."""
+    """Whether the image's HEALTHCHECK is the readiness check of a service's instance that has no check of its own."""
     ephemeral: Few[Text] = ()
     """Paths that the image declares with VOLUME, and whose data may be lost without a warning."""
 

@@ -140,7 +140,7 @@ class Demand(Value, frozen=True):
     ignored_tasks: Few[Id[TaskId]] = ()
     """The running tasks that relations do not count, because these tasks will replace them."""
     is_replacement: bool = False
-    """True: the tasks replace copies of a submitted service, and go before the queue. Ignored for other frameworks."""
+    """True: the tasks replace instances of a submitted service, and go before the queue. Ignored for other frameworks."""
     borrows_volumes: bool = False
     """True: the tasks borrow volumes of their role, so a cordoned or draining host with such volumes is offered too."""
     balanced: bool = False
@@ -151,14 +151,14 @@ class Demand(Value, frozen=True):
 
 
 class KeptRoom(Value, frozen=True):
-    """The room that a copy of a submitted service has had on a host. It stays allocated while the copy is down."""
+    """The room that an instance of a submitted service has had on a host. It stays allocated while the instance is down."""
 
     agent_id: Id[AgentId]
     """The agent of that host."""
     resources: Resources
-    """The copy's scalars and ports, without roles."""
+    """The instance's scalars and ports, without roles."""
     is_due: bool = False
-    """Whether the copy may start now. Otherwise it is in its back-off, and its room is not offered."""
+    """Whether the instance may start now. Otherwise it is in its back-off, and its room is not offered."""
     ended_task: Id[TaskId] = TaskId("")
     """The task whose room it was. The master has kept that room by itself since the task's end."""
 

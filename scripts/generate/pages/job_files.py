@@ -15,7 +15,7 @@ import msgspec
 from mesos_actor.features.jobs.specs.conversion import noun, table_in
 from mesos_actor.features.jobs.specs.cron import MAX_HISTORY, OVERLAP_POLICIES, CronTiming
 from mesos_actor.features.jobs.specs.entrances import CRON
-from mesos_actor.features.jobs.specs.fields import MAX_COPIES, MAX_INSTANCES
+from mesos_actor.features.jobs.specs.fields import MAX_SERVICE_INSTANCES, MAX_INSTANCES
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.scale import ScaleTable
 from mesos_actor.features.jobs.specs.sections import CheckTable, ContainerTable, HealthCheckTable, VolumeTable
@@ -213,15 +213,15 @@ RANGES = {
     "priority": (-MAX_PRIORITY, MAX_PRIORITY),
     "nice": (-MAX_NICE, MAX_NICE),
     "task.instances": (1, MAX_INSTANCES),
-    "service.instances": (0, MAX_COPIES),
+    "service.instances": (0, MAX_SERVICE_INSTANCES),
     "retries": (0, 1_000),
     "max_running": (0, MAX_INSTANCES),
     "task.max_failures": (0, MAX_INSTANCES),
     "update.max_failures": (1, 1_000),
-    "min_instances": (0, MAX_COPIES),
+    "min_instances": (0, MAX_SERVICE_INSTANCES),
     "history": (1, MAX_HISTORY),
     "max_agent_losses": (0, 1_000),
-    "parallel": (1, MAX_COPIES),
+    "parallel": (1, MAX_SERVICE_INSTANCES),
 }
 _NUMBER = r"([0-9]+(\.[0-9]*)?|\.[0-9]+)"
 _CLOCK = r"[0-9]+(:[0-5][0-9]){2}|[0-9]+-[0-9]+(:[0-5][0-9]){1,2}"
@@ -357,7 +357,7 @@ def page() -> str:
         *_keys(BatchSpec),
     ]
     lines += ["### task", "", f"Each `[[task]]` has these keys, and {shared}.", "", *_keys(TaskSpec, GroupShape)]
-    lines += job("Services", ServiceSpec, "A service keeps copies of one task running: `mesos-actor apply FILE`.")
+    lines += job("Services", ServiceSpec, "A service keeps instances of one task running: `mesos-actor apply FILE`.")
     lines += [f"A service has these keys, and {shared}.", "", *_keys(ServiceSpec, GroupShape)]
     lines += ["### scale", "", "It has exactly one of `cpu`, `http`, `https`, `command` and `shell`.", ""]
     lines += _keys(ScaleTable)

@@ -65,7 +65,7 @@ def test_lasting_hosts_fill_first_and_ephemeral_ones_are_packed(seed: int) -> No
     assert sorted(load(sim)) == [0, 0, 4, 6]
 
 
-def test_copies_that_must_be_apart_reach_ephemeral_hosts() -> None:
+def test_instances_that_must_be_apart_reach_ephemeral_hosts() -> None:
     sim = cluster(1)
     add_ephemeral(sim)
     service(sim, instances=2, constraints=["hostname:UNIQUE"])

@@ -245,7 +245,7 @@ def test_only_the_task_whose_own_card_stays_away_runs_again(missing_s: int, atte
     assert len(sim.ledger()) == attempts
 
 
-def test_a_copy_that_has_lost_its_gpu_comes_back_without_a_back_off() -> None:
+def test_an_instance_that_has_lost_its_gpu_comes_back_without_a_back_off() -> None:
     sim, agent = gpu_host()
     sim.play([service(0, "model", gpus=1, backoff="30s")])
     sim.run(5)

@@ -22,7 +22,7 @@ from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import instruct, rows, submit
 
 pytestmark = pytest.mark.slow
-LIST = "{% for copy in service.prod %}{{ copy.address }} {% endfor %}"
+LIST = "{% for instance in service.prod %}{{ instance.address }} {% endfor %}"
 CLIENTS: dict[str, dict[str, Any]] = {
     "variable": {"env": {"DB": "{{ service.prod.address }}"}},
     "template": {"template": [{"path": "a", "text": "{{ service.prod.address }}"}]},

@@ -51,7 +51,7 @@ def layout(sim: SimCluster, after_s: float) -> list[tuple[int, list[str]]]:
     return [(len(agent.running()), sorted(volume.volume_id for volume in agent.volumes)) for agent in sim.agents]
 
 
-def test_all_volumes_of_a_copy_leave_a_draining_host_and_give_its_disk_back() -> None:
+def test_all_volumes_of_an_instance_leave_a_draining_host_and_give_its_disk_back() -> None:
     sim = database(volume=[{"name": "data", "size": 100}, {"name": "log", "size": 50}])
     old = sim.agents[0]
     order(sim, lambda name: CordonAgent(name, old.agent_id, "", Drain()))
@@ -70,7 +70,7 @@ def test_the_leader_refuses_a_move_against_a_constraint(constraint: str, instanc
     assert layout(sim, 5)[0] == HERE
 
 
-def test_a_copy_that_moves_is_not_its_own_neighbour() -> None:
+def test_an_instance_that_moves_is_not_its_own_neighbour() -> None:
     assert move(database(constraints=["isolation:UNIQUE"])).ok
 
 

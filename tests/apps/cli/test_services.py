@@ -58,9 +58,9 @@ def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, together: int =
         monkeypatch.setattr(Connection, way, lambda *given: asyncio.run(given[-1](Cluster())))
 
 
-def test_services_show_how_often_their_copies_have_failed(capsys: pytest.CaptureFixture[str]) -> None:
-    copies = [{"task_id": "web.0.7", "failures": 3}, {"task_id": "web.1.2", "failures": 2}]
-    running = row(running=1, instances=2, version=1, copies=copies)
+def test_services_show_how_often_their_instances_have_failed(capsys: pytest.CaptureFixture[str]) -> None:
+    instances = [{"task_id": "web.0.7", "failures": 3}, {"task_id": "web.1.2", "failures": 2}]
+    running = row(running=1, instances=2, version=1, copies=instances)
     away = row(name="db", state="disconnected")
 
     print_rows([running, away], SERVICES, as_json=False, empty="none")
@@ -69,7 +69,7 @@ def test_services_show_how_often_their_copies_have_failed(capsys: pytest.Capture
     shown = dict(zip(heading, first, strict=True))
     assert shown["RUNNING"] == "1/2"
     assert shown["FAILURES"] == "5"
-    assert shown["COPIES"] == "web.0.7,web.1.2"
+    assert shown["INSTANCES"] == "web.0.7,web.1.2"
     assert dict(zip(heading[:6], second, strict=False))["FAILURES"] == "0"
 
 
@@ -98,14 +98,14 @@ def test_what_holds_an_update_up_is_said_with_the_way_out() -> None:
     assert "rollback" not in why_blocked(updating(stopped="it FAILED", can_go_back=False))
 
 
-def test_a_copy_that_is_not_there_is_explained() -> None:
+def test_an_instance_that_is_not_there_is_explained() -> None:
     failed = {"index": 1, "task_id": "", "failed_task_id": "web.1.7", "failures": 7}
     again = {"index": 0, "task_id": "web.0.4", "failed_task_id": "web.0.4", "failures": 3}
 
-    assert "web: 2 of 3 copies wait for a host" in why_blocked(updating(behind=0, missing=2))
+    assert "web: 2 of 3 instances wait for a host" in why_blocked(updating(behind=0, missing=2))
     assert "mesos-actor why 0" in why_blocked(updating(behind=0, missing=2))
     told = why_blocked(updating(behind=0) | {"copies": [again, failed]})
-    assert told.startswith("web: copy 1 has ended 7 times in a row; see: mesos-actor logs web.1.7.")
+    assert told.startswith("web: instance 1 has ended 7 times in a row; see: mesos-actor logs web.1.7.")
     assert "service retry web" in told
     assert why_blocked(updating(behind=0) | {"copies": [again]}) == ""
     assert why_blocked(row(state="disconnected", away="take it up")) == "take it up"
@@ -115,7 +115,7 @@ def test_a_copy_that_is_not_there_is_explained() -> None:
 def test_a_service_that_ends_while_it_is_applied_is_started_anew(
     is_gone: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The last copy of one that was removed ends between two questions to the master."""
+    """The last instance of one that was removed ends between two questions to the master."""
     there: list[dict[str, Any]] = [row(number=0, labels={"mesos-actor/kind": "service"}, roles=["*"])]
 
     def instruct(*_: Any) -> None:
@@ -137,7 +137,7 @@ def test_a_service_that_ends_while_it_is_applied_is_started_anew(
     assert (ended.value.code or 0, capsys.readouterr().out) == ((0, "1\n") if is_gone else (69, ""))
 
 
-def test_a_service_whose_last_copies_end_is_shown_to_be_removed(
+def test_a_service_whose_last_instances_end_is_shown_to_be_removed(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     shown = json.dumps(updating(behind=0) | {"removing": True}).encode()
@@ -191,7 +191,7 @@ def test_a_restarting_scheduler_is_waited_for(monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.parametrize("instances", [0, 1])
-def test_restart_of_a_service_without_copies_says_how_to_start_them(
+def test_restart_of_a_service_without_instances_says_how_to_start_them(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, instances: int
 ) -> None:
     monkeypatch.setattr(services, "the_service", lambda *_: row())
@@ -241,7 +241,7 @@ def test_access_warns_of_teams_without_a_unix_user_of_their_own(
     assert lines == [f"warning: {named}: {SHARED_USER}"] * bool(named)
 
 
-def test_apply_says_why_no_copy_will_start(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+def test_apply_says_why_no_instance_will_start(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
     spec = service_spec({"name": "web", "shell": "run"})
     cluster: Any = None
     job = row(number=7, labels={})

@@ -264,7 +264,7 @@ def test_submit_names_what_is_wrong_in_a_file(cli, tmp_path: Path, text: str) ->
     wrong(cli("submit", str(tmp_path / "bad.spec")), SPECS[text])
 
 
-def test_a_service_with_less_than_no_copies(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+def test_a_service_with_less_than_no_instances(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
     (tmp_path / "bad.toml").write_text('name = "x"\ncommand = ["true"]\ninstances = -1')
 
     wrong(cli("service", "apply", str(tmp_path / "bad.toml")), "instances: -1 is not from 0")

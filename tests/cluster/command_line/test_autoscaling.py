@@ -37,11 +37,11 @@ def test_services_rise_from_zero_stay_without_a_number_and_fall(bare: Cluster) -
     become_member(bare)
     bare.ok("service", "apply", "--wait", bare.write_file("services.toml", SERVICES))
 
-    def await_copies(name: str, count: int) -> None:
+    def await_instances(name: str, count: int) -> None:
         until(lambda: bare.rows("frameworks", name=name)[0].get("progress", {}).get("ready") == count, f"{name} scales")
 
-    await_copies("by-http", 3)
-    await_copies("by-command", 2)
+    await_instances("by-http", 3)
+    await_instances("by-command", 2)
     bare.ok("service", "remove", "by-command")
 
     bare.ok("exec", "queue", "--", "sh", "-c", "echo '[-1]' >length")
@@ -53,4 +53,4 @@ def test_services_rise_from_zero_stay_without_a_number_and_fall(bare: Cluster) -
     assert "2 wanted" in bare.ok("service", "retire", "by-http.1")
 
     bare.ok("exec", "queue", "--", "sh", "-c", "echo '[0]' >length")
-    await_copies("by-http", 0)
+    await_instances("by-http", 0)

@@ -45,7 +45,7 @@ def test_output_counts_wherever_it_goes(cluster: Cluster) -> None:
     until(lambda: [point[-1] for point in points_of(cluster, "train.0")][-1:] == [6], "the size of the output")
 
 
-def test_a_service_is_shown_with_the_copy_that_has_crashed(cluster: Cluster) -> None:
+def test_a_service_is_shown_with_the_instance_that_has_crashed(cluster: Cluster) -> None:
     crash = cluster.file("crash")
     script = json.dumps(f"{gate(crash)}; rm {crash}; exit 1")
     cluster.apply(cluster.write_file("web.toml", f'name = "web"\nshell = {script}\n'))

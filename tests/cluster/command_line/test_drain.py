@@ -8,7 +8,7 @@ from tests.cluster.members import become_member
 from tests.cluster.real_cluster import Cluster, until
 
 
-def test_a_copy_stays_until_another_host_has_replaced_it(bare: Cluster) -> None:
+def test_an_instance_stays_until_another_host_has_replaced_it(bare: Cluster) -> None:
     bare.start_master()
     bare.start_agent("h1")
     spec = {"name": "web", "command": ["sleep", "86400"], "cpus": 0.1, "update": {"healthy_after": "200ms"}}

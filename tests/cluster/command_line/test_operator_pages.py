@@ -87,7 +87,7 @@ def test_every_command_succeeds(
 
     web = 'name = "web"\nshell = "exec sleep 999"\ncpus = 0.1\n[[sidecar]]\nname = "clock"\nshell = "exec sleep 999"'
     run("service", "apply", cluster.write_file("web.toml", web), "--wait")
-    run("exec", "web.0", "--", "true")  # the copy, although its sidecar runs too
+    run("exec", "web.0", "--", "true")  # the instance, although its sidecar runs too
     cluster.start_agent("h8")
     batch, ended = cluster.batch("waits", shell="true", cpus=1_000), cluster.batch("ends", shell="true")
     until(lambda: cluster.rows("tasks", task_id="t.0", framework_id=ended, state="FINISHED"), "a task has ended")

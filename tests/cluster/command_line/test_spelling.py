@@ -39,13 +39,13 @@ def test_apply_tells_a_person_what_it_did_and_a_pipe_the_number(cluster: Cluster
     assert kind == "pool" or cluster.ok("apply", file) == "0\n"
 
 
-def test_apply_says_that_an_unchanged_file_retries_failed_copies(cluster: Cluster) -> None:
+def test_apply_says_that_an_unchanged_file_retries_failed_instances(cluster: Cluster) -> None:
     file = cluster.write_file("web.toml", 'name = "web"\nshell = "false"\nbackoff = "1h"\nbackoff_max = "1h"\n')
     cluster.ok("apply", file)
-    until(lambda: cluster.json("service", "list")[0]["copies"][0]["failures"], "the copy has failed")
+    until(lambda: cluster.json("service", "list")[0]["copies"][0]["failures"], "the instance has failed")
 
     assert (
-        cluster.in_terminal("apply", file).out.strip().endswith("is unchanged; its failed copies are tried again now")
+        cluster.in_terminal("apply", file).out.strip().endswith("is unchanged; its failed instances are tried again now")
     )
 
 

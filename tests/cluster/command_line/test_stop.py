@@ -73,10 +73,10 @@ def test_a_task_gets_its_signal_although_the_agent_is_killed_during_the_stop(bar
     script = f"trap 'echo saved >>{notes}; exit 0' TERM; echo started >>{notes}; sleep 86413 & wait"
     program = f"exec sh {bare.write_file('serve.sh', script)}"
     bare.ok("apply", str(bare.write_file("web.toml", f'name = "web"\nshell = "{program}"\nshutdown_delay = "60s"\n')))
-    until(lambda: notes.exists() and bare.rows("tasks", state="RUNNING"), "the copy runs")
+    until(lambda: notes.exists() and bare.rows("tasks", state="RUNNING"), "the instance runs")
 
     stop = bare.spawn_cli("stop", "--work-dir", work)
-    until(lambda: bare.rows("tasks", state="KILLING"), "the copy waits for its shutdown delay")
+    until(lambda: bare.rows("tasks", state="KILLING"), "the instance waits for its shutdown delay")
     both.kill()
 
     assert stop.ended().status == 0

@@ -50,7 +50,7 @@ def follow_the_readme(cluster: Cluster) -> None:
     readme = (ROOT / "README.md").read_text()
     (service,) = re.findall(r"```toml\n(.*?)```", readme, re.DOTALL)
     job = cluster.apply(cluster.write_file("readme.toml", service))
-    until(lambda: len(cluster.rows("tasks", framework_id=job, state="RUNNING")) == 3, "its copies run")
+    until(lambda: len(cluster.rows("tasks", framework_id=job, state="RUNNING")) == 3, "its instances run")
     cluster.ok("cancel", job)
 
 

@@ -29,7 +29,7 @@ def greeting(port: int) -> bytes:
     return b""
 
 
-def test_many_connections_reach_only_the_jobs_port_and_follow_its_copy(bare: Cluster) -> None:
+def test_many_connections_reach_only_the_jobs_port_and_follow_its_instance(bare: Cluster) -> None:
     bare.start_master()
     bare.start_agent(env={"MESOS_ACTOR_BIND": "127.0.0.2", "MESOS_ACTOR_ADVERTISE": "127.0.0.3"})
     service = {"name": "echo", "command": [sys.executable, "-c", SERVER], "ports": ["echo"], "shutdown_delay": 0}
@@ -53,6 +53,6 @@ def test_many_connections_reach_only_the_jobs_port_and_follow_its_copy(bare: Clu
     until(lambda: any(row["kind"] == "service-loopback" for row in bare.rows("problems")), "the warning")
 
     bare.ok("kill", "echo.0")
-    until(lambda: greeting(port) not in (b"", first), "the next copy")
+    until(lambda: greeting(port) not in (b"", first), "the next instance")
     bare.ok("cancel", "echo")
     until(lambda: "is cancelled, so there is nothing to forward to" in forward.err(), "its end")

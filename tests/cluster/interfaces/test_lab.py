@@ -93,7 +93,7 @@ def test_files_commands_and_calls_get_the_memory_that_submit_gives(bare: Cluster
     bare.ok("cron", "trigger", "c")
     subprocess.run([sys.executable, "-c", program], env=bare.environment(), check=True, timeout=60)
     service = bare.write_file("s.toml", 'name = "s"\nshell = "exec sleep 1000"\n')
-    assert "each copy gets 128 MiB" in bare.ok("apply", "--json", service)
+    assert "each instance gets 128 MiB" in bare.ok("apply", "--json", service)
     until(lambda: len(bare.rows("tasks")) == 5, "all have a task")
 
     assert sorted(task["resources"]["mem"] for task in bare.rows("tasks")) == [128, 4_096 - 64, 4_096, 4_096, 4_096]
@@ -132,7 +132,7 @@ def test_a_run_that_waits_says_if_its_memory_is_only_the_default(bare: Cluster) 
     assert "--mem" not in by_choice
 
 
-def test_the_example_serves_a_model_from_zero_copies(bare: Cluster) -> None:
+def test_the_example_serves_a_model_from_zero_instances(bare: Cluster) -> None:
     ports = sorted(free_ports(4))
     bare.start_master()
     bare.start_agent(resources=f"cpus:3;mem:8192;disk:4096;ports:[{','.join(f'{port}-{port}' for port in ports)}]")
@@ -144,17 +144,17 @@ def test_the_example_serves_a_model_from_zero_copies(bare: Cluster) -> None:
     text = (ROOT / "examples/serving/serving.toml").read_text().replace("31999", str(ports[-1])).replace("20s", "1s")
     text = text.replace('packages = ["requirements.txt"]', "")
 
-    def copies() -> int:
+    def instances() -> int:
         return int(bare.rows("frameworks", name="model")[0]["progress"]["wanted"])
 
     bare.ok("apply", "--wait", bare.write_file("serving.toml", text))
-    assert copies() == 0
+    assert instances() == 0
 
     connections = [HTTPConnection("127.0.0.1", ports[-1], timeout=PATIENCE_S) for _ in range(3)]
     for connection in connections:
         connection.connect()
-    until(lambda: copies() == 2, "the model scales up")
+    until(lambda: instances() == 2, "the model scales up")
     for connection in connections:
         connection.request("GET", "/model.py")
         assert connection.getresponse().read() == server.encode()
-    until(lambda: copies() == 0, "the model scales to zero")
+    until(lambda: instances() == 0, "the model scales to zero")

@@ -31,7 +31,7 @@ def read(**fields: Any) -> ServiceSpec:
         ({"command": ["x", '{{ port["http"] }}']}, "is unknown"),
         ({"command": ["x", "{{ port.admin }}"]}, "the task's ports are: 0, http"),
         ({"env": {"A": "{{ service.db.typo }}"}}, "is unknown"),
-        ({"env": {"A": "{{ service.web.host }}"}}, "whenever its own copies change"),
+        ({"env": {"A": "{{ service.web.host }}"}}, "whenever its own instances change"),
         ({"env": {"A": ""}, "secret_env": {"A": "a"}}, "is in `env` too"),
         ({"env_file": "/missing"}, "env_file: '/missing': No such file"),
         ({"template": [{"path": "a", "text": "{{ typo }}"}]}, "'typo' is unknown"),

@@ -16,7 +16,7 @@ from tests.features.jobs.job_cluster import instruct, outcome, submit
 
 
 @pytest.mark.slow
-def test_a_copy_that_its_health_check_has_ended_has_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_instance_that_its_health_check_has_ended_has_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     read: set[str] = set()
 
     async def note_read(_reader: LogReader, task: TaskRow, *_more: object, **_options: object) -> None:
@@ -73,9 +73,9 @@ def test_the_log_of_a_replacement_is_not_named_for_the_crashes_of_the_old_versio
     instruct(sim, job, "apply", spec=corrected)
     sim.run(15)
 
-    (copy,) = instruct(sim, job)["copies"]
-    assert copy["failures"] == 1
-    assert copy["failed_task_id"] == "web.0.1"
+    (instance,) = instruct(sim, job)["copies"]
+    assert instance["failures"] == 1
+    assert instance["failed_task_id"] == "web.0.1"
 
 
 @pytest.mark.slow

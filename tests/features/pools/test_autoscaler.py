@@ -143,7 +143,7 @@ def test_an_exclusive_job_runs_beside_a_service_on_every_host_and_then_lets_the_
     [{"ports": {"http": 80}}, {"constraints": ["hostname:UNIQUE"]}, {"constraints": ["agent:MAX_PER:1"]}],
     ids=str,
 )
-def test_copies_that_cannot_share_a_host_get_one_each_at_once(keys: dict[str, Any]) -> None:
+def test_instances_that_cannot_share_a_host_get_one_each_at_once(keys: dict[str, Any]) -> None:
     sim = with_pool()
     submit(sim, "service", {"name": "web", "command": ["sleep", "9999"], "cpus": 0.1, "instances": 3, **keys})
     sim.run(5)

@@ -360,7 +360,7 @@ def test_announced_losses_blame_neither_batch_nor_service(mark_gone: bool) -> No
 
 
 @pytest.mark.slow
-def test_replaced_copies_of_lost_hosts_leave_the_endpoints() -> None:
+def test_replaced_instances_of_lost_hosts_leave_the_endpoints() -> None:
     sim = cluster(4)
     sim.run(3)
     submit(sim, "service", {"name": "web", "command": ["sleep", "9999"], "instances": 4})

@@ -39,7 +39,7 @@ def test_a_file_is_replaced_but_never_through_a_link(tmp_path: Path) -> None:
     ("text", "said"),
     [
         ("\n{{ host.typo }}", "conf/a, line 2: "),
-        ("{{ service.db[1] }}", "the list of copies has no element 1"),
+        ("{{ service.db[1] }}", "the list of instances has no element 1"),
         ("{% if %}", "conf/a, line 1: "),
         ("{{ copy.__class__ }}", "unsafe"),
         ("{{ 'x' * (copy + 2_000_000) }}", "more than 1048576 characters"),

@@ -33,7 +33,7 @@ from tests.rig.work.routines import Routine, Routines
 HERE = Path(__file__).resolve().parent
 EXAMPLES = HERE.parents[2] / "examples"
 SAMPLE_S = 5
-MIN_WEB_COPIES = 2
+MIN_WEB_INSTANCES = 2
 """As in shop.toml. One more may be a replacement, and says nothing about scaling."""
 
 
@@ -117,8 +117,8 @@ class Day:
         draw(diary, premises.shared / "results/day.png")
 
         lost_orders = self._shop.count_lost_orders()
-        copies = sorted(self._shop.copies_seen)
+        instances = sorted(self._shop.instances_seen)
         yield from judge_shares(self._samples)
         yield Claim(lost_orders == 0, f"{lost_orders} orders lost")
-        yield Claim(copies[-1] > MIN_WEB_COPIES + 1, f"{copies[0]} to {copies[-1]} web copies")
+        yield Claim(instances[-1] > MIN_WEB_INSTANCES + 1, f"{instances[0]} to {instances[-1]} web instances")
         yield Claim(bool(premises.rented_names), f"{len(premises.rented_names)} hosts rented")

@@ -152,12 +152,12 @@ ROUTINES = (
 
 
 class Shop:
-    """PostgreSQL behind a web service, whose copies follow a wave of visitors."""
+    """PostgreSQL behind a web service, whose instances follow a wave of visitors."""
 
     def __init__(self, owner: Person) -> None:
         self.orders: list[str] = []
         """The ids that the web service has acknowledged."""
-        self.copies_seen: set[int] = set()
+        self.instances_seen: set[int] = set()
         self._owner = owner
         self._opened_s = time.monotonic()
 
@@ -179,10 +179,10 @@ class Shop:
         draft.rename(draft.with_suffix(""))
 
     def place_order(self, customer: Person, _name: str) -> None:
-        """Like a proxy, it goes on to the next copy if one does not answer."""
+        """Like a proxy, it goes on to the next instance if one does not answer."""
         self._set_visitors()
         addresses = [row["address"] for row in customer.rows("endpoints web")]
-        self.copies_seen.add(len(addresses))
+        self.instances_seen.add(len(addresses))
 
         for address in addresses:
             answer = customer.attempt(f"curl --fail --silent --max-time 10 --data '' {address}")

@@ -21,7 +21,7 @@ import msgspec
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.features.jobs.batch.records import Records
 from mesos_actor.features.jobs.batch.scheduler import OUTCOME, Batch
-from mesos_actor.features.jobs.service.copies import Copy
+from mesos_actor.features.jobs.service.instances import Copy
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
@@ -219,7 +219,7 @@ FLAKY_EVERY = 5
 """One instance in this many fails its first attempt."""
 FLAKY_STATUS = 3
 BATCH_WIDTH = 12
-SERVICE_COPIES = 3
+SERVICE_INSTANCES = 3
 _TOLD = "told/"
 _STOP = "stop?"
 
@@ -238,10 +238,10 @@ def batch_of(name: str, directory: Path) -> Any:
 
 
 def service_of(name: str, directory: Path) -> Any:
-    """A service whose copies end by themselves now and then."""
+    """A service whose instances end by themselves now and then."""
     line = f"echo effect {name}-$MESOS_TASK_ID >>{directory / LEDGER}; exec sleep $((2 + 3 * MESOS_ACTOR_INDEX))"
     shape = {"shell": line, "cpus": 0.1, "mem": 8, "backoff": "200ms", "backoff_max": "1s", "max_agent_losses": 0}
-    return {"name": name, "role": "service", "instances": SERVICE_COPIES, **shape}
+    return {"name": name, "role": "service", "instances": SERVICE_INSTANCES, **shape}
 
 
 class WatchedBatch(Batch):
@@ -253,7 +253,7 @@ class WatchedBatch(Batch):
 
 
 class WatchedService(Service):
-    """The built-in service, extended to persist its status updates. When asked to stop, it waits until every copy runs,
+    """The built-in service, extended to persist its status updates. When asked to stop, it waits until every instance runs,
     which must happen once faults end, and then removes itself."""
 
     directory: Path
@@ -274,8 +274,8 @@ class WatchedService(Service):
         super().on_timer(name)
 
     def all_run(self) -> bool:
-        copies = self.state.slots()
-        return all(copy.running_since_us and not copy.ending for copy in copies)
+        instances = self.state.slots()
+        return all(instance.running_since_us and not instance.ending for instance in instances)
 
 
 def _keep_told(framework: Batch | Service, status: Status) -> None:
@@ -297,7 +297,7 @@ class Instance(msgspec.Struct, frozen=True):
     index: int
     state: str
     last: int
-    """Attempt of a batch's instance, counted from 0; generation of a service's copy, from 1."""
+    """Attempt of a batch's instance, counted from 0; generation of a service's instance, from 1."""
 
 
 class History(msgspec.Struct):
@@ -335,8 +335,8 @@ def service_history(service: Service) -> History:
     history = History(service.name, "service", [], outcome, _told(service.kept, _TOLD))
     for key, data in service.kept.items():
         if key.startswith("copy/"):
-            copy = msgspec.msgpack.decode(data, type=Copy)
-            history.instances.append(Instance("", copy.index, copy.task_id, copy.generation))
+            instance = msgspec.msgpack.decode(data, type=Copy)
+            history.instances.append(Instance("", instance.index, instance.task_id, instance.generation))
     return history
 
 

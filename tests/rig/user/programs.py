@@ -10,7 +10,7 @@ from tests.rig.user.terminal import expect
 
 
 class ServicePlot(Plot):
-    """The service's one copy serves or crashes. Then the user applies new code, and at last cancels the service."""
+    """The service's one instance serves or crashes. Then the user applies new code, and at last cancels the service."""
 
     def begin(self) -> None:
         self.terminal.assign("number", Submission(self.story).format_line())

@@ -91,7 +91,7 @@ def _judge_batch(verdict: RunVerdict, history: History, runs: Runs) -> None:
 
 
 def _judge_service(verdict: RunVerdict, history: History, runs: Runs) -> None:
-    """Check that the service and all its copies were removed, and that the outcome of each task is known."""
+    """Check that the service and all its instances were removed, and that the outcome of each task is known."""
     if history.outcome != "removed":
         verdict.untrue.append(f"service {history.name} was not removed")
     for instance in history.instances:

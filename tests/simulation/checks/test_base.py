@@ -137,7 +137,7 @@ def live_without_a_bug(day: Callable[[], None]) -> None:
         (bugs.what_runs_already_is_not_counted, days.a_scheduler_comes_back_while_few_run, "limits-hold"),
         (bugs.any_end_is_taken_for_a_success, days.a_batch_fails, "order-holds"),
         (
-            bugs.copies_are_ended_before_their_replacements_start,
+            bugs.instances_are_ended_before_their_replacements_start,
             days.a_service_gets_a_broken_version,
             "kills-have-causes",
         ),

@@ -272,7 +272,7 @@ def test_an_update_ends_although_a_newcomer_takes_half(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("keys", [{}, {"scale_down": "highest"}], ids=str)
-def test_a_preempted_replacement_costs_one_copy_beside_a_batch_that_keeps_its_room(keys: dict[str, Any]) -> None:
+def test_a_preempted_replacement_costs_one_instance_beside_a_batch_that_keeps_its_room(keys: dict[str, Any]) -> None:
     scene = Scene(6)
     service = submit(scene.sim, "service", {**scaling(1), **keys})
     scene.sim.run(MIN_AGE_S)
@@ -289,29 +289,29 @@ def test_a_preempted_replacement_costs_one_copy_beside_a_batch_that_keeps_its_ro
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_rollback", [False, True])
-@pytest.mark.parametrize(("cpus", "copies", "parallel"), [(6, 4, 1), (6, 4, 2), (6, 3, 1)])
-def test_a_rollout_ends_although_the_service_has_no_copy_to_give_up(
-    cpus: int, copies: int, parallel: int, is_rollback: bool
+@pytest.mark.parametrize(("cpus", "instances", "parallel"), [(6, 4, 1), (6, 4, 2), (6, 3, 1)])
+def test_a_rollout_ends_although_the_service_has_no_instance_to_give_up(
+    cpus: int, instances: int, parallel: int, is_rollback: bool
 ) -> None:
     """The service's share has no room for a replacement, and the other service would never end."""
     scene = Scene(cpus)
-    spec = scaling(copies) | {"update": {"healthy_after": "20s", "parallel": parallel, "max_failures": 1}}
-    spec["scale"]["max"] = copies
+    spec = scaling(instances) | {"update": {"healthy_after": "20s", "parallel": parallel, "max_failures": 1}}
+    spec["scale"]["max"] = instances
     service = submit(scene.sim, "service", spec)
     scene.sim.run(25)
 
     instruct(scene.sim, service, "apply", spec=spec | {"command": task("new")["command"]})
-    if is_rollback:  # the first new copies become healthy, and the next one fails
+    if is_rollback:  # the first new instances become healthy, and the next one fails
         scene.sim.run(10)
         scene.broken.add("new")
         scene.sim.run(16)
     submit(scene.sim, "service", task("bob", scale={"max": 9, "shell": "count", "interval": 1}), "bob")
 
-    assert scene.running(220) == {"web": copies, "bob": cpus - copies}
+    assert scene.running(220) == {"web": instances, "bob": cpus - instances}
     update = instruct(scene.sim, service)["update"]
     assert update["done"]
     assert bool(update["failure"]) == is_rollback
-    assert scene.launches["web"] + scene.launches["new"] <= 3 * copies, "a replacement is preempted at most once"
+    assert scene.launches["web"] + scene.launches["new"] <= 3 * instances, "a replacement is preempted at most once"
 
 
 @pytest.mark.slow
@@ -331,7 +331,7 @@ def test_a_preempted_replacement_does_not_wait_for_the_metric() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
-def test_a_rollback_ends_although_spare_copies_have_filled_its_room(order: str) -> None:
+def test_a_rollback_ends_although_spare_instances_have_filled_its_room(order: str) -> None:
     scene = Scene(6, masters=3)
     spec = scaling(1) | {"update": {"healthy_after": "20s", "max_failures": 1, "order": order}}
     service = submit(scene.sim, "service", spec)
@@ -389,7 +389,7 @@ def test_a_service_that_fills_the_cluster_makes_room_for_all_its_canaries(canari
 @pytest.mark.slow
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
 @pytest.mark.parametrize("is_rollback", [False, True])
-def test_an_update_gives_up_no_copy_of_min_instances(order: str, is_rollback: bool) -> None:
+def test_an_update_gives_up_no_instance_of_min_instances(order: str, is_rollback: bool) -> None:
     scene = Scene(6)
     spec = scaling(1) | {"min_instances": 4, "update": {"healthy_after": "20s", "order": order}}
     service = submit(scene.sim, "service", spec)

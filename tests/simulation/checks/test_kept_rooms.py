@@ -1,4 +1,4 @@
-"""On a full cluster, a copy that has run keeps its room, and a replacement goes before the queue."""
+"""On a full cluster, an instance that has run keeps its room, and a replacement goes before the queue."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ CASES = [
 
 
 @pytest.mark.parametrize(("trouble", "shape"), CASES)
-def test_a_waiting_batch_never_gets_the_room_of_a_copy(trouble: Trouble, shape: str) -> None:
+def test_a_waiting_batch_never_gets_the_room_of_an_instance(trouble: Trouble, shape: str) -> None:
     sim = hosts("cpus:1")
     db = service(0, "db", backoff="4s", **SHAPES[shape])
     sim.play([db, batch(5, "long", 10_000, user="bo", cpus=0.5), *trouble(sim, db)])
@@ -78,7 +78,7 @@ def test_a_waiting_batch_never_gets_the_room_of_a_copy(trouble: Trouble, shape: 
 
 
 @pytest.mark.parametrize("trouble", [crash, stop_first])
-def test_a_copy_starts_again_at_once(trouble: Trouble) -> None:
+def test_an_instance_starts_again_at_once(trouble: Trouble) -> None:
     sim = hosts("cpus:1")
     db = service(0, "db", backoff="10ms")
     sim.play([db, batch(5, "long", 10_000, user="bo"), trouble(sim, db)[0]])
@@ -98,7 +98,7 @@ def test_the_room_is_kept_in_the_quota_too() -> None:
 
 
 @pytest.mark.parametrize("limit_cpus", [0, 1])
-def test_no_more_is_kept_than_the_copy_has_had(limit_cpus: int) -> None:
+def test_no_more_is_kept_than_the_instance_has_had(limit_cpus: int) -> None:
     sim = hosts("cpus:8")
     db = service(1, "db", role="lab", backoff="60s", command=["sim-task", "0.1", "1"])
     steps: list[workload.AnyStep] = [
@@ -113,7 +113,7 @@ def test_no_more_is_kept_than_the_copy_has_had(limit_cpus: int) -> None:
 
 
 @pytest.mark.slow
-def test_a_copy_whose_quota_was_taken_while_its_host_was_lost_starts_when_that_quota_is_free() -> None:
+def test_an_instance_whose_quota_was_taken_while_its_host_was_lost_starts_when_that_quota_is_free() -> None:
     sim = hosts("cpus:2", "cpus:1")
     sim.faults.crash("agent-0", at_s=TROUBLE_S, restart_after_s=60, machine=True)
     limit = workload.SetQuota(0, "lab", limit_cpus=2)
@@ -160,7 +160,7 @@ def test_an_update_to_a_smaller_size_frees_the_rest_when_it_has_succeeded() -> N
     assert [round(process.start_s) for process in runs_of(sim, "t.")] == [TROUBLE_S + 10]
 
 
-def test_a_copy_keeps_the_reservation_that_it_has_run_on() -> None:
+def test_an_instance_keeps_the_reservation_that_it_has_run_on() -> None:
     sim = hosts("cpus(lab):1;cpus:1")
     db = service(0, "db", role="lab", backoff="30s")
     sim.play([db, crash(sim, db)[0], batch(25, "public", 1_000, user="bo")])
@@ -181,7 +181,7 @@ def test_a_rented_host_stays_for_a_room_and_why_names_that_host() -> None:
 
 
 @pytest.mark.parametrize("order", ["scale", "cancel"])
-def test_the_room_is_free_when_the_copy_is_no_longer_wanted(order: str) -> None:
+def test_the_room_is_free_when_the_instance_is_no_longer_wanted(order: str) -> None:
     sim = hosts("cpus:1")
     db = service(0, "db", backoff="60s")
     end: workload.AnyStep = workload.CancelJob(30 * SECOND_US, "db")
@@ -195,7 +195,7 @@ def test_the_room_is_free_when_the_copy_is_no_longer_wanted(order: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_copy_that_keeps_failing_gives_its_room_up_and_status_says_so() -> None:
+def test_an_instance_that_keeps_failing_gives_its_room_up_and_status_says_so() -> None:
     sim = hosts("cpus:1")
     db = service(0, "db", command=["sim-task", "1", "1"])
     applied_again = workload.OrderJob(300 * SECOND_US, "db", instructions.Apply(db.file))

@@ -109,7 +109,7 @@ def test_work_that_was_replaced_is_stopped_at_the_return(work: str) -> None:
     assert first.ended_by is EndedBy.SCHEDULER
 
 
-def test_a_restart_that_was_ordered_during_the_outage_reaches_the_copy() -> None:
+def test_a_restart_that_was_ordered_during_the_outage_reaches_the_instance() -> None:
     sim = hosts("cpus:2")
     sim.play([service(0, "db"), workload.OrderJob((CUT_S + 40) * SECOND_US, "db", instructions.Restart())])
     cut_off(sim, 0, for_s=60)
@@ -119,7 +119,7 @@ def test_a_restart_that_was_ordered_during_the_outage_reaches_the_copy() -> None
     assert [process.ended_by for process in sim.ledger()] == [EndedBy.SCHEDULER, EndedBy.NOBODY]
 
 
-def test_a_host_that_returns_without_its_copy_to_a_new_leader_does_not_count_as_lost() -> None:
+def test_a_host_that_returns_without_its_instance_to_a_new_leader_does_not_count_as_lost() -> None:
     sim = hosts("cpus:1")
     sim.play([service(0, "db", max_agent_losses=1), workload.CrashTask((CUT_S + 40) * SECOND_US, "db")])
     cut_off(sim, 0, for_s=80)
@@ -141,7 +141,7 @@ def test_a_canary_is_taken_back() -> None:
     assert [process.ended_by for process in sim.ledger()] == [EndedBy.NOBODY] * 2
 
 
-def test_a_copy_is_not_taken_back_into_a_rack_that_another_copy_has_now() -> None:
+def test_an_instance_is_not_taken_back_into_a_rack_that_another_instance_has_now() -> None:
     sim = hosts("cpus:1")
     sim.add_agent("cpus:1;mem:1024", {"rack": "b"})
     sim.play([service(0, "db", instances=2, constraints=["rack:UNIQUE"])])
@@ -339,7 +339,7 @@ def test_a_service_with_at_most_one_waits_for_a_lasting_host_and_says_so() -> No
     assert [process.host for process in runs_of(sim, "db")] == ["agent1"]
 
 
-def test_at_most_one_is_refused_while_a_copy_runs_on_an_ephemeral_host() -> None:
+def test_at_most_one_is_refused_while_an_instance_runs_on_an_ephemeral_host() -> None:
     sim = hosts()
     db = service(1, "db")
     order = workload.OrderJob(CUT_S * SECOND_US, "db", instructions.Apply(db.file | {"at_most_one": True}))

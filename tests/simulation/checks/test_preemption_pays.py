@@ -52,7 +52,7 @@ def test_the_holder_of_a_port_is_the_victim_although_cpus_are_free() -> None:
     assert sim.ledger()[-1].task_id.startswith("urgent")
 
 
-def test_an_exclusive_task_preempts_all_but_the_copies_on_every_host() -> None:
+def test_an_exclusive_task_preempts_all_but_the_instances_on_every_host() -> None:
     sim = hosts("cpus:4")
     urgent = batch(10, "urgent", 5, priority=10, exclusive=True)
     sim.play([service(0, "exporter", every_host=True, cpus=0.1), batch(3, "low", 1_000, instances=2), urgent])
@@ -77,16 +77,16 @@ def test_a_host_that_a_job_has_declined_is_not_emptied_for_it_again(monkeypatch:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("constraint", "copies"), [("hostname:UNIQUE", 2), ("hostname:MAX_PER:2", 4), ("rack:UNIQUE", 1)]
+    ("constraint", "instances"), [("hostname:UNIQUE", 2), ("hostname:MAX_PER:2", 4), ("rack:UNIQUE", 1)]
 )
-def test_nothing_is_killed_for_a_copy_that_the_volume_of_a_failed_copy_keeps_away(constraint: str, copies: int) -> None:
+def test_nothing_is_killed_for_an_instance_that_the_volume_of_a_failed_instance_keeps_away(constraint: str, instances: int) -> None:
     sim = hosts("cpus:4;disk:1000", "cpus:4;disk:1000")
     idle_guarantee = workload.SetQuota(0, "other", guarantee_cpus=3)  # so no free room is offered, and declined, first
     keys: dict[str, Any] = {"command": ["sim-task", "0.1", "1"], "volume": {"name": "data", "size": 64}}
-    failing = service(1, "db", role="a", instances=copies + 1, constraints=[constraint], **keys)
-    sim.play([idle_guarantee, failing, batch(20, "low", 1_000, role="a", priority=-1, instances=5 - copies)])
+    failing = service(1, "db", role="a", instances=instances + 1, constraints=[constraint], **keys)
+    sim.play([idle_guarantee, failing, batch(20, "low", 1_000, role="a", priority=-1, instances=5 - instances)])
     sim.run(80)
 
-    assert len({run.index for run in runs_of(sim, "db")}) == copies
-    assert len(runs_of(sim, "t.")) == 5 - copies
+    assert len({run.index for run in runs_of(sim, "db")}) == instances
+    assert len(runs_of(sim, "t.")) == 5 - instances
     assert victims(sim) == []

@@ -162,7 +162,7 @@ def test_nothing_is_kept_for_a_job_that_would_wait_for_a_service() -> None:
     assert queue.order(3) == "web small"
 
 
-def test_a_failed_copy_returns_to_room_that_is_kept() -> None:
+def test_a_failed_instance_returns_to_room_that_is_kept() -> None:
     queue = Queue("cpus:3")
     queue.job("first", 99, limit_s=100)
     queue.service("web", 10)

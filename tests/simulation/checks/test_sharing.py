@@ -136,7 +136,7 @@ def test_the_limit_on_a_victims_grace_outlasts_the_claim(claimant_s: int) -> Non
     assert preempted(victim) == 1
 
 
-def test_a_service_preempts_for_its_copies_only_where_they_may_run_and_is_preempted_without_failing() -> None:
+def test_a_service_preempts_for_its_instances_only_where_they_may_run_and_is_preempted_without_failing() -> None:
     sim, flood = full("*", by="ann")
     spec = {"name": "s", "command": ["sleep", "9999"], "mem": 32, "instances": 2, "priority": 5}
     service = sim.add_framework(

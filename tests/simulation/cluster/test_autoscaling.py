@@ -1,4 +1,4 @@
-"""Services that scale by themselves, and the retirement of a chosen copy."""
+"""Services that scale by themselves, and the retirement of a chosen instance."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def rise_and_fall() -> None:
     assert tasks_after(sim, 0, 30) == 1
 
 
-def test_copies_follow_another_job_up_at_once_and_down_to_zero_after_the_delay_and_a_failover() -> None:
+def test_instances_follow_another_job_up_at_once_and_down_to_zero_after_the_delay_and_a_failover() -> None:
     rise_and_fall()
 
 
@@ -74,24 +74,24 @@ def test_the_invariant_finds_a_service_that_forgets_its_window(monkeypatch: pyte
 
 
 @pytest.mark.slow
-def test_missing_answers_stop_no_copy_and_are_a_problem() -> None:
+def test_missing_answers_stop_no_instance_and_are_a_problem() -> None:
     sim = cluster(2, resources=HOST)
     submit(sim, "service", web(http="/", combine="max"))
     assert tasks_after(sim, 3, 15) == tasks_after(sim, None, 50) == 3
     (problem,) = rows(sim, "problems")
     assert problem["kind"] == "service-not-scaling" and "timed out" in problem["text"]
 
-    for number, copies in ((0, 3), (4, 4), (0, 4)):
+    for number, instances in ((0, 3), (4, 4), (0, 4)):
         sim.agents[0].gauge = number
         sim.run(45)
-        assert sum(load(sim)) == copies
+        assert sum(load(sim)) == instances
 
     assert tasks_after(sim, 0, 20) == 4 and not rows(sim, "problems")
     assert tasks_after(sim, 0, 25) == 1
 
 
 @pytest.mark.parametrize(("source", "total"), [({"cpu": 0.5}, 5), ({"http": "/"}, 10), (COMMAND, 2)])
-def test_the_numbers_of_copies_add_up_unless_a_command_gives_them(source: dict[str, Any], total: int) -> None:
+def test_the_numbers_of_instances_add_up_unless_a_command_gives_them(source: dict[str, Any], total: int) -> None:
     sim = cluster(2, resources=HOST)
     submit(sim, "service", web(**source))
     assert tasks_after(sim, 2, 40) == min(total, 5)
@@ -114,18 +114,18 @@ def test_only_own_jobs_and_ports_are_asked(owner: str, source: dict[str, Any], e
     assert tasks_after(sim, 3, 12) == 1 and error in scale_of(sim)["error"]
 
 
-@pytest.mark.parametrize(("role", "copies"), [("lab/a", 0), ("lab/b", 3), ("lab/c", 0)])
-def test_a_colleagues_job_is_found_by_name_only_in_the_services_role(role: str, copies: int) -> None:
+@pytest.mark.parametrize(("role", "instances"), [("lab/a", 0), ("lab/b", 3), ("lab/c", 0)])
+def test_a_colleagues_job_is_found_by_name_only_in_the_services_role(role: str, instances: int) -> None:
     sim = cluster(1, resources=HOST)
     team = rule("@lab", members="ann bob", roles="lab", users=":agent")
     data_of(ask(sim, ChangeAccess(OperationId("team"), (team,)), "cluster"))
     submit(sim, "service", {"name": "queue", **IDLE, "ports": 1, "role": role}, "bob")
     submit(sim, "service", web(min=0, job="queue", http="/") | {"role": "lab/b"}, "ann")
 
-    assert tasks_after(sim, 3, 12) == 1 + copies
+    assert tasks_after(sim, 3, 12) == 1 + instances
 
 
-def test_a_command_without_copies_runs_in_a_task_that_is_no_endpoint_and_leaves_a_drained_host() -> None:
+def test_a_command_without_instances_runs_in_a_task_that_is_no_endpoint_and_leaves_a_drained_host() -> None:
     sim = cluster(2, resources=HOST)
     job = submit(sim, "service", web(min=0, **COMMAND))
     assert tasks_after(sim, 0, 10) == 1
@@ -173,15 +173,15 @@ def test_scaling_goes_on_among_updates_and_faults_and_no_launch_number_repeats(s
     assert outcome(sim, job) == "removed" and tasks_after(sim, 3, 10) == 0
 
 
-def test_a_retired_copy_stays_away_and_disturbs_no_other() -> None:
+def test_a_retired_instance_stays_away_and_disturbs_no_other() -> None:
     sim = cluster(2, resources=HOST)
     job = submit(sim, "service", {"name": "web", **IDLE, "instances": 4})
     sim.run(10)
     instruct(sim, job, "retire", copy="web.1")
     instruct(sim, job, "retire", copy="web.0.1")
     fail_over(sim)
-    assert [copy["task_id"] for copy in instruct(sim, job)["copies"]] == ["web.2.1", "web.3.1"]
-    assert sum(load(sim)) == 2 and "has no copy" in refusal(sim, job, do="retire", copy="web.1")
+    assert [instance["task_id"] for instance in instruct(sim, job)["copies"]] == ["web.2.1", "web.3.1"]
+    assert sum(load(sim)) == 2 and "has no instance" in refusal(sim, job, do="retire", copy="web.1")
 
     instruct(sim, job, "apply", spec={"name": "web", **IDLE, "scale_down": "highest"})
     assert "only web.3" in refusal(sim, job, do="retire", copy="web.2")
@@ -199,7 +199,7 @@ def test_an_update_succeeds_although_the_service_has_scaled_beyond_the_cluster(o
     instruct(sim, job, "apply", spec=spec | {"env": {"NEW": "1"}})
     assert tasks_after(sim, 20, 150) == 8
     shown = instruct(sim, job)
-    assert [copy["version"] for copy in shown["copies"] if copy["task_id"]] == [1] * 8
+    assert [instance["version"] for instance in shown["copies"] if instance["task_id"]] == [1] * 8
     assert shown["update"]["done"] and not shown["update"]["failure"]
 
 
@@ -221,7 +221,7 @@ def test_only_its_minimum_lets_a_service_that_fills_the_cluster_delay_a_drain(ke
 @pytest.mark.slow
 @pytest.mark.parametrize("loads", [(0, 5, 10), (10, 0, 5), (5, 10, 0), (2, 9, 7)])
 @pytest.mark.parametrize("placement", ["spread", "pack"])
-def test_scaling_down_stops_the_least_loaded_copy(loads: tuple[int, ...], placement: str) -> None:
+def test_scaling_down_stops_the_least_loaded_instance(loads: tuple[int, ...], placement: str) -> None:
     sim = cluster(3, resources=HOST)
     submit(sim, "service", web(http="/", max=3, per_copy=10) | {"cpus": 3, "placement": placement})
     assert tasks_after(sim, 30, 20) == 3

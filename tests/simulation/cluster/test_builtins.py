@@ -110,7 +110,7 @@ def test_an_instance_is_ended_for_good_by_its_operator() -> None:
     sim.settle()
 
 
-def copies(sim: SimCluster) -> list[int]:
+def instances(sim: SimCluster) -> list[int]:
     return [len(agent.running()) for agent in sim.agents if agent.up]
 
 
@@ -122,33 +122,33 @@ def test_tasks_spread_over_the_agents_or_are_packed(kind: str, placement: str, e
     task = {"name": "t", "command": ["sleep", "1000"], "cpus": 1, "mem": 64, "instances": 3, "placement": placement}
     sim.add_framework(lambda: Service(service_spec(task)) if kind == "service" else batch_of(task))
 
-    sim.until(lambda: sum(copies(sim)) == 3, 30)
+    sim.until(lambda: sum(instances(sim)) == 3, 30)
 
-    assert sorted(copies(sim)) == expected
+    assert sorted(instances(sim)) == expected
 
 
 def batch_of(task: dict[str, Any]) -> Batch:
     return Batch(batch_spec({"name": "b", "task": [task]}))
 
 
-def test_a_service_replaces_the_copies_of_a_lost_agent() -> None:
+def test_a_service_replaces_the_instances_of_a_lost_agent() -> None:
     sim = cluster(agents=3)
     mine = sim.add_framework(lambda: Service(service_spec(SERVICE)))
-    sim.until(lambda: sum(copies(sim)) == 6, 30)
+    sim.until(lambda: sum(instances(sim)) == 6, 30)
 
     max(sim.agents, key=lambda agent: len(agent.running())).crash(machine=True)
-    assert sum(copies(sim)) < 6
+    assert sum(instances(sim)) < 6
 
-    sim.until(lambda: sum(copies(sim)) == 6, 120)
+    sim.until(lambda: sum(instances(sim)) == 6, 120)
     sim.run(30)
-    assert sum(copies(sim)) == 6
+    assert sum(instances(sim)) == 6
     assert mine.framework.show(sim.world.now_us)["running"] == 6
     sim.check()
 
 
 @pytest.mark.slow
-def test_a_service_looks_at_all_its_copies_a_few_times_and_not_for_every_update() -> None:
-    """Thousands of copies that start or end together would keep its scheduler busy for minutes."""
+def test_a_service_looks_at_all_its_instances_a_few_times_and_not_for_every_update() -> None:
+    """Thousands of instances that start or end together would keep its scheduler busy for minutes."""
     looks = 0
 
     class Watched(Service):
@@ -159,43 +159,43 @@ def test_a_service_looks_at_all_its_copies_a_few_times_and_not_for_every_update(
 
     sim = cluster(agents=3)
     mine = sim.add_framework(lambda: Watched(service_spec({**SERVICE, "instances": 100, "cpus": 0.01, "mem": 1})))
-    sim.until(lambda: sum(copies(sim)) == 100, 30)
+    sim.until(lambda: sum(instances(sim)) == 100, 30)
     sim.run(10)
     started = looks
     instruct(sim, mine.framework.framework_id, do="scale", instances=10)
-    sim.until(lambda: sum(copies(sim)) == 10, 60)
+    sim.until(lambda: sum(instances(sim)) == 10, 60)
     sim.run(10)
 
     assert started < 10
     assert looks - started < 20
 
 
-def test_copies_that_come_back_with_their_agent_are_ended_when_they_were_replaced() -> None:
+def test_instances_that_come_back_with_their_agent_are_ended_when_they_were_replaced() -> None:
     sim = cluster(agents=3)
     sim.add_framework(lambda: Service(service_spec(SERVICE)))
-    sim.until(lambda: sum(copies(sim)) == 6, 30)
+    sim.until(lambda: sum(instances(sim)) == 6, 30)
     lost = max(sim.agents, key=lambda agent: len(agent.running()))
     sim.world.cut("master", lost.name)
-    sim.until(lambda: sum(copies(sim)) == 6 + len(lost.running()) > 6, 120)
+    sim.until(lambda: sum(instances(sim)) == 6 + len(lost.running()) > 6, 120)
 
     sim.world.heal()
 
-    sim.until(lambda: sum(copies(sim)) == 6, 300)
+    sim.until(lambda: sum(instances(sim)) == 6, 300)
     sim.run(60)
-    assert sum(copies(sim)) == 6
+    assert sum(instances(sim)) == 6
     sim.check()
 
 
 def test_a_service_obeys_its_operator_and_ends_when_removed() -> None:
     sim = cluster(agents=2)
     mine = sim.add_framework(lambda: Service(service_spec(SERVICE)))
-    sim.until(lambda: sum(copies(sim)) == 6, 30)
+    sim.until(lambda: sum(instances(sim)) == 6, 30)
     framework_id = mine.framework.framework_id
 
     answer = instruct(sim, framework_id, do="scale", instances=2)
     assert answer.ok is True
     assert json.loads(answer.data)["instances"] == 2
-    sim.until(lambda: sum(copies(sim)) == 2, 60)
+    sim.until(lambda: sum(instances(sim)) == 2, 60)
     assert not instruct(sim, framework_id, do="dance").ok
     assert instruct(sim, framework_id, do="remove").ok
 

@@ -76,7 +76,7 @@ def test_variables_reach_the_command_its_steps_and_its_sidecars() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", ["none", "leader", "agents"])
-def test_a_proxy_never_lists_a_copy_that_has_ended(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_proxy_never_lists_an_instance_that_has_ended(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SimAgent, "_signal", lambda *_: None)  # the proxy handles it
     scene = Scene(masters=3)
     sim = scene.sim
@@ -109,7 +109,7 @@ def test_a_proxy_never_lists_a_copy_that_has_ended(fault: str, monkeypatch: pyte
     "fields",
     [{"env": {"DB": "{{ service.db.address }}"}}, {"template": [{"path": "a", "text": "{{ service.db.address }}"}]}],
 )
-def test_a_service_restarts_once_and_copy_by_copy_when_what_it_was_given_has_moved(fields: dict[str, Any]) -> None:
+def test_a_service_restarts_once_and_instance_by_instance_when_what_it_was_given_has_moved(fields: dict[str, Any]) -> None:
     scene = Scene()
     scene.serve("db", ports=1, constraints=[f"agent=={scene.sim.agents[0].agent_id}"])
     scene.serve("web", instances=2, **fields)
@@ -130,7 +130,7 @@ def test_a_service_restarts_once_and_copy_by_copy_when_what_it_was_given_has_mov
         ({"secret_env": {"A": "token"}}, "has no secret 'token'"),
     ],
 )
-def test_a_copy_that_never_starts_says_why(fields: dict[str, Any], said: str) -> None:
+def test_an_instance_that_never_starts_says_why(fields: dict[str, Any], said: str) -> None:
     scene = Scene()
     service = Service(service_spec({"name": "web", "command": FOREVER, **fields}))
     scene.sim.add_framework(lambda: service)
@@ -168,7 +168,7 @@ STEPS = [{"name": name, "command": ["sleep", "5"]} for name in ("a", "b")]
 
 
 @pytest.mark.parametrize("fault", ["none", "kill", "kill-step", "agents"])
-def test_a_copy_starts_only_after_all_its_steps(fault: str) -> None:
+def test_an_instance_starts_only_after_all_its_steps(fault: str) -> None:
     scene = Scene()
     scene.serve("web", init=STEPS)
     scene.sim.until(lambda: bool(scene.launches))

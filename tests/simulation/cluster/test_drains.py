@@ -35,7 +35,7 @@ def submit(sim: SimCluster, kind: type[Batch] = Batch, **fields: Any) -> SimFram
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, *thorough([2, 3])])
-def test_a_service_keeps_all_copies_through_a_drain_and_crashes(seed: int) -> None:
+def test_a_service_keeps_all_instances_through_a_drain_and_crashes(seed: int) -> None:
     sim, rng = start(3, masters=3, seed=seed), random.Random(seed)
     service = serve(sim, 6)
     assert load(sim)[0]
@@ -98,7 +98,7 @@ def test_an_order_takes_effect_once_if_it_or_its_reply_is_lost(link: tuple[str, 
     assert len(rows(sim, "maintenance")) == 1
 
 
-def test_a_cancelled_drain_leaves_the_copies_in_place() -> None:
+def test_a_cancelled_drain_leaves_the_instances_in_place() -> None:
     sim = start(1)
     service = serve(sim, 4)
     drain(sim)

@@ -40,7 +40,7 @@ def kill_first(sim: SimCluster, grace_ms: int = -1) -> None:
 
 
 @pytest.mark.parametrize("restart", [False, True])
-def test_a_copy_runs_for_the_delay_after_it_has_left_the_list(restart: bool) -> None:
+def test_an_instance_runs_for_the_delay_after_it_has_left_the_list(restart: bool) -> None:
     sim = serving(shutdown_delay="20s")
     kill_first(sim)
     sim.run(1)
@@ -61,7 +61,7 @@ def test_sidecars_are_not_listed_and_outlast_the_delay() -> None:
     assert running(sim) == 4
 
 
-def test_a_copy_is_listed_only_after_its_readiness_check_has_passed() -> None:
+def test_an_instance_is_listed_only_after_its_readiness_check_has_passed() -> None:
     sim = serving(readiness_check={"http": "/", "delay": "20s"})
     assert sim.now_s >= 20
 
@@ -133,7 +133,7 @@ def test_a_leader_that_loses_all_agents_at_once_does_not_shorten_the_list(fails_
     assert not sim.leader.cluster.agents
 
 
-def test_the_copies_of_one_lost_agent_leave_the_list() -> None:
+def test_the_instances_of_one_lost_agent_leave_the_list() -> None:
     sim = serving()
     known = EndpointList().updated(rows(sim))
     sim.faults.isolate(sim.agents[0])
@@ -182,7 +182,7 @@ def test_an_older_framework_does_not_take_the_name_of_a_service() -> None:
     assert "one name in DNS" in ask(sim, submission(sim, "service", service_spec(WEB | {"name": "WEB"})), "eve").text
 
 
-def test_single_copies_and_unready_peers_have_names() -> None:
+def test_single_instances_and_unready_peers_have_names() -> None:
     sim = serving()
     check = {"readiness_check": {"tcp": True, "delay": "1h"}, "sidecar": [{"name": "s", "shell": "sleep 1000000"}]}
     sim.add_framework(lambda: Service(service_spec(WEB | check | {"name": "db"})))

@@ -1,4 +1,4 @@
-"""The copies of a service with `every_host` are the first on their hosts, and the last."""
+"""The instances of a service with `every_host` are the first on their hosts, and the last."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def busy_cluster(hosts: int = 1, **fields: Any) -> SimCluster:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("opening", ["new", "new with the leader", "uncordoned", "rebooted"])
-def test_waiting_work_starts_on_an_opened_host_only_when_the_copies_are_ready(opening: str) -> None:
+def test_waiting_work_starts_on_an_opened_host_only_when_the_instances_are_ready(opening: str) -> None:
     sim = busy_cluster(readiness_check={"command": ["true"], "delay": "12s"})
     if opening == "uncordoned":
         drain(sim)
@@ -59,7 +59,7 @@ def test_waiting_work_starts_on_an_opened_host_only_when_the_copies_are_ready(op
         ({"readiness_check": {"command": ["false"]}}, MAX_HOLD_US / 1e6 + 3, 5),
     ],
 )
-def test_a_host_does_not_wait_for_a_copy_that_will_not_come(fields: dict[str, Any], wait_s: float, tasks: int) -> None:
+def test_a_host_does_not_wait_for_an_instance_that_will_not_come(fields: dict[str, Any], wait_s: float, tasks: int) -> None:
     sim = busy_cluster(**fields)
     sim.add_agent()
     sim.run(wait_s)
@@ -78,7 +78,7 @@ def drain_the_only_host(force: bool) -> SimCluster:
 
 
 @pytest.mark.parametrize("force", [False, True])
-def test_a_drain_stops_the_copies_last_even_on_the_last_host(force: bool) -> None:
+def test_a_drain_stops_the_instances_last_even_on_the_last_host(force: bool) -> None:
     sim = drain_the_only_host(force)
     assert [host["mode"] for host in rows(sim, "agents")] == ["drained"]
     assert not [problem for problem in rows(sim, "problems") if problem["kind"].startswith("service")]
@@ -99,7 +99,7 @@ def test_an_update_passes_over_a_draining_host_until_that_opens_again() -> None:
 
     def versions_later() -> list[int]:
         sim.run(30)
-        return sorted(copy["version"] for copy in instruct(sim, job)["copies"] if copy["task_id"])
+        return sorted(instance["version"] for instance in instruct(sim, job)["copies"] if instance["task_id"])
 
     update = {"order": "stop-first", "start_within": "15s"}
     instruct(sim, job, "apply", spec=SHIPPER | {"env": {"NEW": "1"}, "update": update})

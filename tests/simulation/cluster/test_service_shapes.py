@@ -1,4 +1,4 @@
-"""Services with a copy on every host, and with at most one task for each copy."""
+"""Services with an instance on every host, and with at most one task for each instance."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def containers(sim: SimCluster) -> list[list[str]]:
 
 
 @pytest.mark.slow
-def test_every_host_follows_the_hosts_and_disturbs_no_other_copy() -> None:
+def test_every_host_follows_the_hosts_and_disturbs_no_other_instance() -> None:
     sim = cluster(3, attributes={"zone": "a"})
     sim.add_agent(attributes={"zone": "b"})
     service = serve(sim, every_host=True, constraints=["zone==a"])
@@ -66,7 +66,7 @@ def test_every_host_follows_the_hosts_and_disturbs_no_other_copy() -> None:
 
 
 @pytest.mark.parametrize(("change", "expected"), [("hostname!=agent0", [0, 1, 1]), ("hostname==typo", [1, 1, 1])])
-def test_an_update_of_every_host_keeps_the_copies_until_it_has_succeeded(change: str, expected: list[int]) -> None:
+def test_an_update_of_every_host_keeps_the_instances_until_it_has_succeeded(change: str, expected: list[int]) -> None:
     sim = cluster(3)
     service = serve(sim, every_host=True)
 
@@ -77,7 +77,7 @@ def test_an_update_of_every_host_keeps_the_copies_until_it_has_succeeded(change:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", ["back", "gone", "restarted"])
-def test_a_copy_that_is_cut_off_is_replaced_only_when_it_is_known_to_have_ended(ending: str) -> None:
+def test_an_instance_that_is_cut_off_is_replaced_only_when_it_is_known_to_have_ended(ending: str) -> None:
     sim = cluster(2)
     service = serve(sim, at_most_one=True)
     before, home = containers(sim), sim.agents[load(sim).index(1)]
@@ -125,7 +125,7 @@ def unrest(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, 2, *thorough(range(3, 60))])
-def test_no_copy_runs_twice_through_partitions_and_overtaken_updates(seed: int) -> None:
+def test_no_instance_runs_twice_through_partitions_and_overtaken_updates(seed: int) -> None:
     unrest(seed)
 
 
@@ -133,5 +133,5 @@ def test_no_copy_runs_twice_through_partitions_and_overtaken_updates(seed: int) 
 def test_the_judge_finds_a_service_that_replaces_what_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state, "replace", lambda status, **_: status)
 
-    scenario = partial(test_a_copy_that_is_cut_off_is_replaced_only_when_it_is_known_to_have_ended, "back")
+    scenario = partial(test_an_instance_that_is_cut_off_is_replaced_only_when_it_is_known_to_have_ended, "back")
     assert "at-most-one" in promises_broken_in(scenario)

@@ -69,7 +69,7 @@ def test_an_update_ends_well_or_is_undone_although_leaders_change(is_good: bool,
 
     shown = instruct(sim, job)
     assert shown["ready"] == 5
-    assert [copy["version"] for copy in shown["copies"]] == [int(is_good)] * 5
+    assert [instance["version"] for instance in shown["copies"]] == [int(is_good)] * 5
     assert bool(shown["update"]["failure"]) != is_good
     sim.check()
 
@@ -82,7 +82,7 @@ def test_a_sidecar_that_never_passes_its_check_fails_the_update() -> None:
     sim.run(15)
 
     shown = instruct(sim, job)
-    assert [copy["task_id"] for copy in shown["copies"]] == [f"web.{index}.1" for index in range(5)]
+    assert [instance["task_id"] for instance in shown["copies"]] == [f"web.{index}.1" for index in range(5)]
     assert "its sidecar side" in shown["update"]["failure"]
     assert [row["kind"] for row in rows(sim, "problems")] == ["service-rolled-back"]
 
@@ -122,7 +122,7 @@ def test_planted_bugs_are_found(
 
 
 @pytest.mark.parametrize("fields", [{"update": {"order": "stop-first"}}, {"min_instances": 0}])
-def test_a_copy_with_nowhere_to_go_runs_until_the_deadline(fields: Any) -> None:
+def test_an_instance_with_nowhere_to_go_runs_until_the_deadline(fields: Any) -> None:
     sim = start(1)
     service = serve(sim, 1, **fields)
 
@@ -133,7 +133,7 @@ def test_a_copy_with_nowhere_to_go_runs_until_the_deadline(fields: Any) -> None:
     assert fewest(sim, 15) == 0
 
 
-def test_a_copy_that_stops_first_moves_as_soon_as_there_is_room() -> None:
+def test_an_instance_that_stops_first_moves_as_soon_as_there_is_room() -> None:
     sim = start(1)
     serve(sim, 2, update={"order": "stop-first"})
     drain(sim, deadline_ms=600_000)

@@ -404,7 +404,7 @@ def layout(sim: SimCluster) -> list[tuple[int, list[str]]]:
     return [(len(agent.running()), [one.volume_id for one in agent.volumes]) for agent in sim.agents]
 
 
-def power_off_a_copy() -> tuple[SimCluster, int]:
+def power_off_an_instance() -> tuple[SimCluster, int]:
     sim = start(3, master={"reregister_window_ms": 10_000})
     serve(sim)
     at = layout(sim).index((1, ["db.data.0"]))
@@ -414,8 +414,8 @@ def power_off_a_copy() -> tuple[SimCluster, int]:
 
 
 @pytest.mark.slow
-def test_a_copy_waits_for_the_agent_of_its_volume_and_returns_to_it() -> None:
-    sim, at = power_off_a_copy()
+def test_an_instance_waits_for_the_agent_of_its_volume_and_returns_to_it() -> None:
+    sim, at = power_off_an_instance()
     assert sorted(layout(sim)) == [(0, []), (0, ["db.data.0"]), (1, ["db.data.1"])]
 
     sim.agents[at].start()
@@ -424,8 +424,8 @@ def test_a_copy_waits_for_the_agent_of_its_volume_and_returns_to_it() -> None:
 
 
 @pytest.mark.slow
-def test_a_copy_starts_anew_when_its_agent_is_marked_gone() -> None:
-    sim, at = power_off_a_copy()
+def test_an_instance_starts_anew_when_its_agent_is_marked_gone() -> None:
+    sim, at = power_off_an_instance()
     (agent_id,), sim.agents[at].host.gone = sim.leader.cluster.inactive_agents, True
     sim.clients.ask(lambda operation_id: MarkAgentGone(operation_id, agent_id))
     sim.run(20)
@@ -458,7 +458,7 @@ def test_a_new_service_waits_for_the_volume_of_an_unreachable_agent_however_long
     assert sorted(layout(sim)) == [(1, [f"db.data.{index}"]) for index in range(3)]
 
 
-def test_a_copy_keeps_its_home_while_its_role_is_hidden_from_the_service() -> None:
+def test_an_instance_keeps_its_home_while_its_role_is_hidden_from_the_service() -> None:
     sim = start(2)
     service = serve(sim)
     instruct(sim, service, do="scale", instances=0)
@@ -520,7 +520,7 @@ def test_an_update_shrinks_a_volume_whose_scan_is_slow(monkeypatch: pytest.Monke
     assert service.framework.state.running == 2
 
 
-def test_a_copy_within_its_guarantee_preempts_only_on_the_agent_of_its_volume() -> None:
+def test_an_instance_within_its_guarantee_preempts_only_on_the_agent_of_its_volume() -> None:
     sim = start(3)
     service = serve(sim)
     instruct(sim, service, do="scale", instances=0)
@@ -571,11 +571,11 @@ BUGS: dict[str, tuple[Any, str, Any, Callable[[], object], str]] = {
     "a dying user is overlooked": (AgentResources, "_uses", lambda _: (), reuse_a_volume_at_once, "which .* still has"),
     "mounts are not checked": (launches, "shared_volumes_error", lambda *_: None, mount_a_foreign_volume, "role ads"),
     "an ended writer is not measured": (VolumeSizes, "on_ended", lambda *_: None, overfill, "get-no-writer"),
-    "a copy moves on": (
+    "an instance moves on": (
         ServiceVolumes,
         "apply_rows",
         learn_nothing_of_silent_agents,
-        power_off_a_copy,
+        power_off_an_instance,
         "its data is on",
     ),
 }
@@ -612,7 +612,7 @@ def test_an_update_adds_a_volume_beside_the_first_and_a_rollback_keeps_it() -> N
 
 
 @pytest.mark.parametrize("operations", range(1, 5))
-def test_the_volumes_of_a_copy_stay_together_if_their_creation_is_interrupted(operations: int) -> None:
+def test_the_volumes_of_an_instance_stay_together_if_their_creation_is_interrupted(operations: int) -> None:
     sim = start(2)
     sim.add_framework(lambda: Service(service_spec(spec(volume=TWO_VOLUMES))))
     sim.until(lambda: sim.agents[0].actor.resources.record.count >= operations)

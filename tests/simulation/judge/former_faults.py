@@ -18,7 +18,7 @@ def outage_restarts_work() -> SimCluster:
     return sim
 
 
-def copy_loses_its_room() -> SimCluster:
+def instance_loses_its_room() -> SimCluster:
     """A database crashes once, and a waiting batch takes its cpu during the back-off."""
     sim = hosts("cpus:1")
     sim.play([service(0, "db"), batch(5, "long", 1_000, user="bo"), workload.CrashTask(10 * SECOND_US, "db")])
@@ -26,7 +26,7 @@ def copy_loses_its_room() -> SimCluster:
 
 
 def host_lost_with_leader() -> SimCluster:
-    """A copy's host dies together with the leader. The other host has room."""
+    """An instance's host dies together with the leader. The other host has room."""
     sim = hosts("cpus:1")
     sim.play([service(0, "web"), workload.AddAgent(5 * SECOND_US)])
     sim.faults.crash("agent-0", at_s=10, machine=True)
@@ -34,8 +34,8 @@ def host_lost_with_leader() -> SimCluster:
     return sim
 
 
-def two_copies_on_ephemeral_host() -> SimCluster:
-    """An ephemeral host is cut off and removed, while its copy of an `at_most_one` service runs on."""
+def two_instances_on_ephemeral_host() -> SimCluster:
+    """An ephemeral host is cut off and removed, while its instance of an `at_most_one` service runs on."""
     sim = hosts()
     spot = workload.AddAgent(0, lasts_us=1_000 * SECOND_US)
     sim.play([spot, service(1, "db", at_most_one=True), workload.AddAgent(5 * SECOND_US)])
@@ -69,7 +69,7 @@ def exclusive_beside_every_host() -> SimCluster:
 
 
 def preemption_in_vain() -> SimCluster:
-    """A service wants two copies in different racks, and there is one rack."""
+    """A service wants two instances in different racks, and there is one rack."""
     sim = hosts("cpus:1", "cpus:1")
     sim.play([service(0, "db", priority=10, instances=2, constraints=["rack:UNIQUE"]), batch(5, "low", 1_000)])
     return sim
@@ -104,7 +104,7 @@ def preempts_past_a_plan() -> SimCluster:
 
 
 def preemptions_in_a_circle() -> SimCluster:
-    """An urgent preemptible task could stop a copy of its user's service. The copy would stop another team's sweep, and
+    """An urgent preemptible task could stop an instance of its user's service. The instance would stop another team's sweep, and
     the sweep would stop the urgent task for its fair share."""
     sim = hosts("cpus:3")
     sweep = batch(1, "sweep", 45, "bo", role="b", instances=20, preemptible=True)
@@ -113,7 +113,7 @@ def preemptions_in_a_circle() -> SimCluster:
     return sim
 
 
-def preempted_copy_takes_other_room() -> SimCluster:
+def preempted_instance_takes_other_room() -> SimCluster:
     """An urgent batch stops its user's service, whose replacement stops another team's sweep on the same host."""
     sim = hosts("cpus:3")
     sweep = batch(1, "sweep", 20, "bo", role="b", instances=20, preemptible=True)
@@ -122,7 +122,7 @@ def preempted_copy_takes_other_room() -> SimCluster:
 
 
 def update_loses_the_room_it_made() -> SimCluster:
-    """A scaled service fills the host, and stops a copy for its update. Meanwhile another team submits a batch."""
+    """A scaled service fills the host, and stops an instance for its update. Meanwhile another team submits a batch."""
     sim = hosts("cpus:3")
     web = service(0, "web", ports=1, shutdown_delay=60, scale={"min": 2, "max": 9, "http": "/", "combine": "max"})
     update = instructions.Apply(web.file | {"command": ["sleep", "9999"]})
@@ -135,9 +135,9 @@ SCENARIOS: dict[str, Callable[[], SimCluster]] = {
     scenario.__name__.replace("_", "-"): scenario
     for scenario in (
         outage_restarts_work,
-        copy_loses_its_room,
+        instance_loses_its_room,
         host_lost_with_leader,
-        two_copies_on_ephemeral_host,
+        two_instances_on_ephemeral_host,
         update_starves,
         waits_beside_elastic_work,
         exclusive_beside_every_host,
@@ -146,7 +146,7 @@ SCENARIOS: dict[str, Callable[[], SimCluster]] = {
         no_plan_for_a_port,
         preempts_past_a_plan,
         preemptions_in_a_circle,
-        preempted_copy_takes_other_room,
+        preempted_instance_takes_other_room,
         update_loses_the_room_it_made,
     )
 }

@@ -51,7 +51,7 @@ def batch(at_s: float, name: str, seconds: float, user: str = "ann", **keys: Any
 
 
 def service(at_s: float, name: str, user: str = "ann", **keys: Any) -> workload.RunJob:
-    """A service whose copies sleep for longer than any test."""
+    """A service whose instances sleep for longer than any test."""
     file = {"name": name, "command": ["sleep", "100000"], "mem": 32, **keys}
     return workload.RunJob(round(at_s * SECOND_US), file, user)
 

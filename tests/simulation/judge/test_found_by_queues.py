@@ -43,7 +43,7 @@ def test_a_job_does_not_lend_its_priority_to_jobs_of_the_same_size(priority: int
     assert len(victims(sim)) == 1
 
 
-def test_nothing_is_preempted_for_a_copy_that_another_roles_guarantee_keeps_out() -> None:
+def test_nothing_is_preempted_for_an_instance_that_another_roles_guarantee_keeps_out() -> None:
     sim = hosts("cpus:4")
     quotas = [workload.SetQuota(0, "b", guarantee_cpus=1), workload.SetQuota(5 * SECOND_US, "a", guarantee_cpus=3)]
     web = service(1, "web", role="b", cpus=0.6, instances=2)
@@ -90,7 +90,7 @@ def test_a_gang_gets_the_room_that_a_service_leaves_of_its_offers() -> None:
     assert processes_of(sim, "later") == []
 
 
-def test_the_reading_of_a_host_does_not_depend_on_copies_on_other_hosts() -> None:
+def test_the_reading_of_a_host_does_not_depend_on_instances_on_other_hosts() -> None:
     sim = hosts("cpus:2", "cpus:2")
     scale = {"min": 2, "max": 2, "http": "/"}
     web = service(1, "web", ports=1, scale=scale, command=command(ENDLESS_S, ignores_term=True), kill_grace=8)
@@ -137,12 +137,12 @@ def test_a_start_may_be_planned_on_a_host_that_has_once_spoilt_a_launch() -> Non
     assert judge(record) == []
 
 
-@pytest.mark.parametrize("copies", [1, 2])
-def test_a_copy_that_is_scaled_away_while_it_is_down_gives_up_its_room(copies: int) -> None:
-    sim = hosts(f"cpus:{copies}")
-    web = service(1, "web", instances=copies, backoff="10s", backoff_max="10s")
-    down = workload.OrderJob(9 * SECOND_US, "web", instructions.Scale(copies - 1))
-    up = workload.OrderJob(30 * SECOND_US, "web", instructions.Scale(copies))
+@pytest.mark.parametrize("instances", [1, 2])
+def test_an_instance_that_is_scaled_away_while_it_is_down_gives_up_its_room(instances: int) -> None:
+    sim = hosts(f"cpus:{instances}")
+    web = service(1, "web", instances=instances, backoff="10s", backoff_max="10s")
+    down = workload.OrderJob(9 * SECOND_US, "web", instructions.Scale(instances - 1))
+    up = workload.OrderJob(30 * SECOND_US, "web", instructions.Scale(instances))
     sim.play([web, batch(3, "long", 300), workload.CrashTask(5 * SECOND_US, "web"), down, up])
     sim.run(120)
 

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
 @pytest.mark.parametrize("has_new_leader", [False, True])
-def test_a_copy_whose_replacements_failed_to_start_is_taken_back(order: str, has_new_leader: bool) -> None:
+def test_an_instance_whose_replacements_failed_to_start_is_taken_back(order: str, has_new_leader: bool) -> None:
     sim = hosts("cpus:1")
     sim.play([service(0, "web", update={"order": order}), workload.AddAgent(5 * SECOND_US)])
     sim.run(6)
@@ -30,7 +30,7 @@ def test_a_copy_whose_replacements_failed_to_start_is_taken_back(order: str, has
     assert not problems(sim)
 
 
-def test_a_copy_whose_replacement_still_pulls_is_taken_back() -> None:
+def test_an_instance_whose_replacement_still_pulls_is_taken_back() -> None:
     sim = hosts("cpus:1")
     sim.play([service(0, "web", container={"image": "sim-pull:50"}), workload.AddAgent(5 * SECOND_US)])
     sim.faults.isolate("agent0", at_s=60, for_s=40)
@@ -138,7 +138,7 @@ def test_probes_that_fail_while_there_is_no_leader_are_a_cause() -> None:
 
 @pytest.mark.parametrize("away_s", [15, 180])
 @pytest.mark.parametrize("cause", ["drain", "restart"])
-def test_a_replaced_copy_is_stopped_although_its_kill_was_lost_with_the_leader(cause: str, away_s: int) -> None:
+def test_a_replaced_instance_is_stopped_although_its_kill_was_lost_with_the_leader(cause: str, away_s: int) -> None:
     sim = hosts("cpus:1")
     drain = workload.DrainAgent(20 * SECOND_US, 0, 5 * SECOND_US)
     order = drain if cause == "drain" else workload.OrderJob(20 * SECOND_US, "web", instructions.Restart())

@@ -46,7 +46,7 @@ def test_a_task_that_gets_only_the_rest_of_each_rented_host_may_run_again(second
     assert sim.breaches() == []
 
 
-def test_a_copy_that_waits_for_an_address_holds_its_room() -> None:
+def test_an_instance_that_waits_for_an_address_holds_its_room() -> None:
     sim = hosts("cpus:3")
     client = service(0, "client", cpus=0.25, env={"PEER": "{{ service.gone.address }}"}, backoff_max="1s")
     web = service(1, "web", ports=1, scale={"min": 1, "max": 2, "http": "/"})
@@ -227,8 +227,8 @@ def test_a_plan_whose_room_a_service_has_got_does_not_bar_preemptions_for_ever()
 
 
 @pytest.mark.parametrize("cpus", [("cpus:2", "cpus:4"), ("cpus:4", "cpus:2")])
-def test_a_waiting_copy_does_not_take_the_quota_that_a_preemption_has_freed(cpus: tuple[str, str]) -> None:
-    """The copy on the small host ends only for the quota, and the third copy has been waiting for its port."""
+def test_a_waiting_instance_does_not_take_the_quota_that_a_preemption_has_freed(cpus: tuple[str, str]) -> None:
+    """The instance on the small host ends only for the quota, and the third instance has been waiting for its port."""
     sim = hosts(*cpus)
     sim.play(
         [

@@ -164,9 +164,9 @@ def never_started(record: Record, job: str) -> Record:
 
 def never_updated() -> Record:
     record = good_day()
-    copies = of(record, "api")
-    running = replace(copies[0], ordered_s=NEVER, signalled_s=NEVER, end_s=NEVER, ended_by=EndedBy.NOBODY)
-    return edited(record, copies, running)
+    instances = of(record, "api")
+    running = replace(instances[0], ordered_s=NEVER, signalled_s=NEVER, end_s=NEVER, ended_by=EndedBy.NOBODY)
+    return edited(record, instances, running)
 
 
 def with_starved_guest() -> Record:

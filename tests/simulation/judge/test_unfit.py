@@ -21,11 +21,11 @@ def played(file: dict[str, Any], resources: str = WITH_PORTS) -> SimCluster:
     return sim
 
 
-def test_the_copies_of_a_service_start_once_and_run_on() -> None:
+def test_the_instances_of_a_service_start_once_and_run_on() -> None:
     sim = played(WEB)
 
     sim.check()
-    assert [copy.works_at(sim.now_s) for copy in sim.ledger()] == [True] * 3
+    assert [instance.works_at(sim.now_s) for instance in sim.ledger()] == [True] * 3
 
 
 @pytest.mark.parametrize(

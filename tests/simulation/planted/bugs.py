@@ -137,9 +137,9 @@ BLIND = (
         new="        return status.patience_ms > 0 and not self.is_replaceable(group, index, status)\n",
     ),
     Bug(
-        "returned-copy-not-taken-back",
+        "returned-instance-not-taken-back",
         "jobs",
-        "A service's copy whose host was cut off for half a minute is killed at the host's return.",
+        "A service's instance whose host was cut off for half a minute is killed at the host's return.",
         "features.jobs.service.returns",
         old="is_wanted = is_alive and is_welcome and not self.removing",
         new="is_wanted = is_alive and is_welcome and self.removing",
@@ -243,7 +243,7 @@ BLIND = (
     Bug(
         "stop-first-ignores-minimum",
         "jobs",
-        "A stop-first update stops several copies at once, and takes the service below its min_instances.",
+        "A stop-first update stops several instances at once, and takes the service below its min_instances.",
         "features.jobs.specs.services",
         old="            return min(self.min_instances, self.instances)\n",
         new="            return min(self.min_instances, self.instances - self.update.parallel_of(self.instances))\n",
@@ -328,9 +328,9 @@ SIGHTED = (
         new="return bool(list(separate)) or True",
     ),
     Bug(
-        "cut-off-copy-is-replaced",
+        "cut-off-instance-is-replaced",
         "jobs",
-        "A copy with at_most_one is replaced while its host is only cut off.",
+        "An instance with at_most_one is replaced while its host is only cut off.",
         "features.jobs.service.state",
         old="if self.spec.at_most_one and not self.spec.every_host and status.state is TaskState.UNREACHABLE:",
         new="if False:",
@@ -362,18 +362,18 @@ SIGHTED = (
     Bug(
         "room-is-not-kept-until-heard",
         "planner",
-        "The room of a crashed copy goes to the queue before its scheduler has heard of the crash.",
-        "actors.master_parts.sharing.ended_copies",
+        "The room of a crashed instance goes to the queue before its scheduler has heard of the crash.",
+        "actors.master_parts.sharing.ended_instances",
         old="        self.scheduling.keep_further_room(task.framework_id, room)\n",
         new="",
     ),
     Bug(
         "room-is-not-kept-in-back-off",
         "jobs",
-        "A waiting batch takes the room of a copy during that copy's back-off.",
+        "A waiting batch takes the room of an instance during that instance's back-off.",
         "features.jobs.service.demands",
         old="if room is not None and room.agent_id and room.agent_id not in state.draining:",
-        new="if room is not None and copy.index in due and room.agent_id not in state.draining:",
+        new="if room is not None and instance.index in due and room.agent_id not in state.draining:",
     ),
     Bug(
         "replacement-waits-its-turn",
@@ -394,7 +394,7 @@ SIGHTED = (
     Bug(
         "fit-ignores-relations",
         "preemption",
-        "Tasks are killed for a copy that a relation such as rack:UNIQUE keeps from their host.",
+        "Tasks are killed for an instance that a relation such as rack:UNIQUE keeps from their host.",
         "actors.master_parts.scheduling.fit",
         old="    if peers is not None:\n",
         new="    if False:\n",
@@ -749,7 +749,7 @@ OF_LASTING_FAULTS = (
     Bug(
         "ready-before-first-probe",
         "jobs",
-        "An update or a drain stops a copy whose replacement cannot serve yet.",
+        "An update or a drain stops an instance whose replacement cannot serve yet.",
         "features.jobs.service.state",
         old="TaskState.RUNNING and status.healthy is False",
         new="TaskState.RUNNING and status.healthy is False and 'failed' in status.message",
@@ -809,7 +809,7 @@ FIRST_CONTACT = (
     Bug(
         "elastic-minimum-yields",
         "planner",
-        "Preemption for a fair share also kills the copies that make up an elastic service's minimum.",
+        "Preemption for a fair share also kills the instances that make up an elastic service's minimum.",
         "actors.master_parts.scheduling.preemption.elastic_victims",
         old="return holding.occupant.subject not in self._unyielding[job]",
         new="return holding.occupant not in self._unyielding[job]",
@@ -841,10 +841,10 @@ FIRST_CONTACT = (
     Bug(
         "restart-forgets-successors",
         "jobs",
-        "A failover during a rolling update disowns the new copies, so a good update stalls or fails.",
-        "features.jobs.service.copies",
-        old="for holder in (copy, copy.successor):",
-        new="for holder in (copy,):",
+        "A failover during a rolling update disowns the new instances, so a good update stalls or fails.",
+        "features.jobs.service.instances",
+        old="for holder in (instance, instance.successor):",
+        new="for holder in (instance,):",
     ),
     Bug(
         "cron-submission-id-has-time",
@@ -923,8 +923,8 @@ OF_STORES = (
         "jobs",
         "An update stops a second member seconds after the first has lost its power.",
         "actors.master_parts.state.disruption_budget",
-        old="copy.isdecimal() and is_heard and ",
-        new="copy.isdecimal() and ",
+        old="instance.isdecimal() and is_heard and ",
+        new="instance.isdecimal() and ",
     ),
     Bug(
         "move-ignores-minimum",

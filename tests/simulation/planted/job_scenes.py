@@ -14,7 +14,7 @@ from tests.simulation.judge.scenes import POOL, batch, hosts, service
 
 SCENES: dict[str, Callable[[], SimCluster]] = {
     "returned-attempt-not-taken-back": former_faults.outage_restarts_work,
-    "room-is-not-kept-until-heard": former_faults.copy_loses_its_room,
+    "room-is-not-kept-until-heard": former_faults.instance_loses_its_room,
     "replacement-waits-its-turn": former_faults.update_starves,
     "fit-ignores-relations": former_faults.preemption_in_vain,
     "fit-ignores-taken-ports": former_faults.no_plan_for_a_port,
@@ -174,7 +174,7 @@ def master_restarts_during_a_retry() -> SimCluster:
     return sim
 
 
-@shows("cut-off-copy-is-replaced")
+@shows("cut-off-instance-is-replaced")
 def only_instance_is_cut_off() -> SimCluster:
     sim = hosts("cpus:1")
     sim.play([service(0, "db", at_most_one=True), workload.AddAgent(5 * SECOND_US)])

@@ -32,8 +32,8 @@ def host_dies_with_the_leader() -> SimCluster:
     sim = hosts("cpus:1", "cpus:1", "cpus:1")
     sim.play([service(0, "db")])
     sim.run(10)
-    (copy,) = sim.ledger()
-    sim.faults.crash(copy.host, at_s=CUT_S, machine=True)
+    (instance,) = sim.ledger()
+    sim.faults.crash(instance.host, at_s=CUT_S, machine=True)
     sim.faults.crash("master-0", at_s=CUT_S, restart_after_s=1)
     return sim
 
@@ -169,7 +169,7 @@ SCENES = {
     "one-host-counts-thrice": host_crashes_three_times,
     "lasting-host-forgotten": host_is_away_for_longer_than_records_are_kept,
     "ready-before-first-probe": slow_server_is_restarted,
-    "returned-copy-not-taken-back": only_host_is_cut_off,
+    "returned-instance-not-taken-back": only_host_is_cut_off,
     "outage-not-suspected": only_an_idle_host_is_not_cut_off,
     "dead-host-awaited-by-new-leader": host_dies_with_the_leader,
     "volume-copied-while-in-use": slow_database_moves,

@@ -92,7 +92,7 @@ class Placer:
     ) -> list[HostAllocation]:
         """Return the job's next offer, or all offers for its gang; empty if there is no room.
 
-        With `only_replacements`, the offer is for a task that replaces a service's copy, and passes planned starts.
+        With `only_replacements`, the offer is for a task that replaces a service's instance, and passes planned starts.
         """
         self.work += 1
         if not pending.is_large_enough(self._largest_free):

@@ -1,9 +1,9 @@
 """One allocation run: assigns free resources to jobs, in this order.
 
-1. The copies of services that are due to start in their own room (kept_rooms.py).
+1. The instances of services that are due to start in their own room (kept_rooms.py).
 2. On a host with a claim, the job that has preempted there. For other hosts, a batch awaits its usual turn.
 3. The roles below their guarantee.
-4. The replacements of services' copies.
+4. The replacements of services' instances.
 5. The jobs with a firm planned start (backfill.py), and then the overdue ones.
 6. Everybody, by fair share (queue/role_tree.py).
 
@@ -56,11 +56,11 @@ _UNRESERVED = frozenset("*")
 
 
 def offer_kept_rooms(state: SchedulingState) -> list[Allocation]:
-    """Offer each service the rooms in which its copies are due to start. Nobody else ever sees those rooms free."""
+    """Offer each service the rooms in which its instances are due to start. Nobody else ever sees those rooms free."""
     offers: list[Allocation] = []
     for job in list(state.replacing):
         opened = state.kept.open_due(job, state.now_us, are_limits_final=not (state.book and state.book.is_paused))
-        # A kept room counts in the role's quota, so the copy could not start on another host without that room either.
+        # A kept room counts in the role's quota, so the instance could not start on another host without that room either.
         hosts = [host for host in opened if host in state.open]
         if opened and job.account is not None:
             hosts = list(state.open)
@@ -382,7 +382,7 @@ class _Run:
         return [HostAllocation(host, spare.bundle)]
 
     def _search_replacements(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
-        """The offer for a copy that replaces another. If there is none, room is kept for it before all other jobs."""
+        """The offer for an instance that replaces another. If there is none, room is kept for it before all other jobs."""
         if job in self._unplaced_replacements or not self._may_search(job, pending):
             return []
 

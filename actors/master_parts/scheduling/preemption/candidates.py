@@ -42,7 +42,7 @@ class Candidate(msgspec.Struct, eq=False):
     room: Room
     """What is free if the chosen victims end. The plan's own tasks are not deducted."""
     emptied: Room
-    """What is free if everything ends but the copies of services with `every_host`."""
+    """What is free if everything ends but the instances of services with `every_host`."""
     reserved: Vector
     """The part of `room` that is reserved and not planned for, and so needs no room in the quotas."""
     holdings: list[VictimCandidate]

@@ -33,7 +33,7 @@ class ElasticTasks:
         if not job.is_elastic or holding.occupant.kind != "task":
             return False
 
-        # A service that fills the cluster stops a copy to make room for its update. The room of a preempted copy is
+        # A service that fills the cluster stops an instance to make room for its update. The room of a preempted instance is
         # not for that: a plan that is made again during the grace period must find its earlier victims.
         is_stopped_by_job = holding.occupant.is_ending and not holding.occupant.is_victim
         if is_stopped_by_job and job in self._state.replacing:
@@ -74,7 +74,7 @@ def _add_to_path(amounts: dict[Node, Vector], job: QueueEntry, vector: Vector) -
 
 class ElasticPlanner(VictimPlanner):
     """Takes only elastic tasks: for a guarantee, a priority or a replacement at once, and otherwise after their minimum
-    age. With `is_for_replacements`, all needs are replacements of a service's copies."""
+    age. With `is_for_replacements`, all needs are replacements of a service's instances."""
 
     is_elastic = True
 
@@ -224,7 +224,7 @@ class ElasticPlanner(VictimPlanner):
         if not self._may_take_from(holder) or self._is_within_guarantee(holding) or self._is_foothold(holding):
             return False
 
-        # The replacement of an elastic copy is elastic itself, and two of those could kill each other in turn.
+        # The replacement of an elastic instance is elastic itself, and two of those could kill each other in turn.
         is_urgent = self._is_for_replacements and not self._job.is_elastic
         if not (is_urgent or holding.occupant.is_ending or self._tasks.has_min_age(holding)):
             self.has_spared_young_tasks = True

@@ -197,8 +197,8 @@ class PreemptionSearch:
             make_planner = partial(VictimPlanner, self._snapshot, job, self._offered, cost)
             return self._plan(job, needs, make_planner, respects_elastic_plans=not guaranteed, unseen=unseen)
 
-        # A plan compares only a few hosts. Before a service loses a copy, the others are searched for cheaper victims.
-        hosts = plan_up_to(Cost.NEEDED_COPY)
+        # A plan compares only a few hosts. Before a service loses an instance, the others are searched for cheaper victims.
+        hosts = plan_up_to(Cost.NEEDED_INSTANCE)
         while (cost := max(self._costs_of(hosts).values(), default=Cost.BATCH)) > Cost.BATCH:
             matching_hosts = self._matching_hosts(needs)
             unseen = deque(matching_hosts[job.searched_hosts.pop(cost, 0) :])
@@ -216,7 +216,7 @@ class PreemptionSearch:
             return None
 
         job.searched_hosts.clear()  # by its next search, the hosts that it has seen may have other tasks
-        broken = [holder for holder, cost in self._costs_of(hosts).items() if cost is Cost.NEEDED_COPY]
+        broken = [holder for holder, cost in self._costs_of(hosts).items() if cost is Cost.NEEDED_INSTANCE]
         if broken and not guaranteed:
             return None
         return PreemptionPlan(job, Cause.GUARANTEE if guaranteed else Cause.PRIORITY, hosts, broken_minimums=broken)

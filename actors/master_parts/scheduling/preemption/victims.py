@@ -8,8 +8,8 @@ A task may be preempted for one of two reasons, and neither can apply in both di
 - Priority: the victim is in the same priority group, and has a lower priority. It has the same owner, unless the
   waiting task's owner has the right `kill`. Elastic work takes nothing from a service in this way.
 
-Victims are taken by their `Cost`, on all hosts: batch tasks, then the copies that their services can spare. Only a
-guarantee takes the copies that a minimum needs.
+Victims are taken by their `Cost`, on all hosts: batch tasks, then the instances that their services can spare. Only a
+guarantee takes the instances that a minimum needs.
 
 Elastic tasks have further reasons, and go before all others (elastic_victims.py).
 
@@ -78,7 +78,7 @@ class VictimPlanner:
     is_elastic = False
     """Whether it takes only elastic tasks."""
 
-    def __init__(self, snapshot: Snapshot, job: QueueEntry, offered: Offered, max_cost: Cost = Cost.SPARE_COPY) -> None:
+    def __init__(self, snapshot: Snapshot, job: QueueEntry, offered: Offered, max_cost: Cost = Cost.SPARE_INSTANCE) -> None:
         self._costs = snapshot.state.facts.victim_costs(snapshot.now_us, is_elastic=self.is_elastic)
         self._max_cost = self._allowed_cost = max_cost
         self._state = snapshot.state
@@ -198,8 +198,8 @@ class VictimPlanner:
         return placed
 
     def _place_all(self, need: Need, candidates: Sequence[Candidate]) -> int:
-        has_copies = any(held.job.preferences.is_service for candidate in candidates for held in candidate.holdings)
-        if not has_copies:
+        has_service_instances = any(held.job.preferences.is_service for candidate in candidates for held in candidate.holdings)
+        if not has_service_instances:
             return self._place_at_allowed_cost(need, candidates)
 
         placed = 0
@@ -334,7 +334,7 @@ class VictimPlanner:
             if may_end[holder] and self._is_affordable(holding):
                 victims.append(holding)
                 end = index + 1
-                if len(victims) == at_most or holding.job.preferences.is_service:  # a copy changes the next one's cost
+                if len(victims) == at_most or holding.job.preferences.is_service:  # an instance changes the next one's cost
                     break
         return victims, end
 
@@ -343,7 +343,7 @@ class VictimPlanner:
 
     def _is_affordable(self, holding: VictimCandidate) -> bool:
         cost = self._cost_of(holding)
-        if cost is Cost.NEEDED_COPY and not self._yields_to_guarantee(holding.job, by_use=True):
+        if cost is Cost.NEEDED_INSTANCE and not self._yields_to_guarantee(holding.job, by_use=True):
             return False
         return cost <= self._allowed_cost
 
@@ -503,8 +503,8 @@ class VictimPlanner:
         if not self._state.outranks(self._job, holder):
             return False
 
-        # The copy's replacement would take elastic room whatever the shares. Those victims would take this job's room
-        # for their fair share, this job would stop the copy again, and none of the three would ever finish.
+        # The instance's replacement would take elastic room whatever the shares. Those victims would take this job's room
+        # for their fair share, this job would stop the instance again, and none of the three would ever finish.
         if holder.preferences.is_service and self._job.is_elastic and self._job not in self._state.replacing:
             return False
 

@@ -153,7 +153,7 @@ class PendingDemand:
 
     @property
     def replacement_counts(self) -> list[int]:
-        """For each demand, how many of the missing tasks replace copies of a service."""
+        """For each demand, how many of the missing tasks replace instances of a service."""
         return [
             max(0, missing - demand.spare) if demand.is_replacement and self._preferences.is_service else 0
             for demand, missing in zip(self.demands, self._missing, strict=True)

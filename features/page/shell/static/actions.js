@@ -16,16 +16,16 @@ const REASON = ["reason", "Reason, shown to others", "text", ""];
 function ofService({ id, name, progress: p }) {
   const one = (verb, label, question, effect, more) => ({ label, question, effect, body: { do: verb, id }, words: () => ["service", verb, name], ...more });
   return [
-    !p.scaling && one("scale", "Scale", `Scale ${name}?`, `It wants ${plural(p.wanted, "copy", "copies")} now. Surplus copies are stopped; the others keep running.`, {
-      fields: [["instances", "Copies", "number", p.wanted]],
+    !p.scaling && one("scale", "Scale", `Scale ${name}?`, `It wants ${plural(p.wanted, "instance", "instances")} now. Surplus instances are stopped; the others keep running.`, {
+      fields: [["instances", "Instances", "number", p.wanted]],
       words: ({ instances }) => ["service", "scale", name, `${instances}`],
     }),
-    one("restart", "Restart", `Restart ${name}?`, "Every copy is replaced by a new one of the same version, as in an update."),
-    p.faults.some((fault) => !["unplaced", "crashing"].includes(fault.kind)) && one("retry", "Retry now", `Retry ${name} now?`, "Copies that wait after failures, or were given up, start at once. A stopped update continues."),
-    p.can_roll_back && one("rollback", "Roll back", `Roll back ${name}?`, `Version ${p.version} is replaced, copy by copy, by the last earlier version that ran well.`, {
+    one("restart", "Restart", `Restart ${name}?`, "Every instance is replaced by a new one of the same version, as in an update."),
+    p.faults.some((fault) => !["unplaced", "crashing"].includes(fault.kind)) && one("retry", "Retry now", `Retry ${name} now?`, "Instances that wait after failures, or were given up, start at once. A stopped update continues."),
+    p.can_roll_back && one("rollback", "Roll back", `Roll back ${name}?`, `Version ${p.version} is replaced, instance by instance, by the last earlier version that ran well.`, {
       body: { do: "rollback", id, version: p.version },
     }),
-    one("remove", "Remove", `Remove ${name}?`, "All its copies are stopped, and the cluster forgets its specification. Volumes stay.", { typed: name }),
+    one("remove", "Remove", `Remove ${name}?`, "All its instances are stopped, and the cluster forgets its specification. Volumes stay.", { typed: name }),
   ];
 }
 
@@ -49,7 +49,7 @@ function ofFramework(f) {
 
 function ofTask({ task_id: task, framework_id: id, framework, kind }) {
   const one = (verb, label, effect, ...options) => ({ label, question: `${label}: ${task}?`, effect, body: { do: verb, id, task }, words: () => ["kill", task, "--job", jobNumber(id), ...options] });
-  const next = { service: "starts a new copy", batch: "runs it again" }[kind] ?? "is told, and may start another";
+  const next = { service: "starts a new instance", batch: "runs it again" }[kind] ?? "is told, and may start another";
   return [
     one("kill", "Kill", `The task gets TERM, and KILL after its grace period. Then ${framework} ${next}.`),
     kind === "batch" && one("cancel", "Kill for good", `The task is killed, and ${framework} does not run it again. What needs its success is cancelled too.`, "--for-good"),

@@ -30,7 +30,7 @@ function judge(f) {
   if (f.kind === "cron") return [p.running ? "running" : "scheduled", p.next_run_us ? `next run: ${clock(p.next_run_us, false)}` : "suspended"];
   if (f.kind !== "service") return [f.state, `${number(p.running)} running${f.waiting ? `, ${number(f.waiting)} waiting` : ""}`];
   if (p.outdated) return ["running", `updating to version ${p.version}`];
-  return p.ready >= p.wanted ? ["good", p.wanted ? "all copies ready" : "scaled to 0"] : ["waiting", `${p.wanted - p.ready} not ready yet`];
+  return p.ready >= p.wanted ? ["good", p.wanted ? "all instances ready" : "scaled to 0"] : ["waiting", `${p.wanted - p.ready} not ready yet`];
 }
 
 export function jobState(f) {
@@ -48,10 +48,10 @@ export function byNeed(all) {
 function rollout({ progress: p }) {
   if (!p?.outdated) return p?.version ?? "";
   const text = `${p.wanted - p.outdated} of ${p.wanted}`;
-  return html`<span class="roll">${p.version} ${bar([[p.wanted - p.outdated, "fill"]], p.wanted, `${text} copies replaced`)} ${text}</span>`;
+  return html`<span class="roll">${p.version} ${bar([[p.wanted - p.outdated, "fill"]], p.wanted, `${text} instances replaced`)} ${text}</span>`;
 }
 
-/** A bar, with the number of ready copies or of finished instances; for a cron job, its schedule. */
+/** A bar, with the number of ready or of finished instances; for a cron job, its schedule. */
 export function progress(f) {
   const p = f.progress;
   if (!p?.wanted) return p?.schedule ? html`<code>${p.schedule}</code>` : "";
@@ -184,7 +184,7 @@ export function actors(ui) {
 
 function scaleFacts({ min_copies, max_copies, per_copy_milli, value_milli, read_us, decision }) {
   return [
-    fact("Scales", `from ${min_copies} to ${max_copies} copies, one for each ${per_copy_milli / 1000}`),
+    fact("Scales", `from ${min_copies} to ${max_copies} instances, one for each ${per_copy_milli / 1000}`),
     fact("Reading", value_milli == null ? "none yet" : `${value_milli / 1000}, ${since(read_us)} ago`),
     fact("Last scaled", decision && `from ${decision.from_copies} to ${decision.to_copies}, ${since(decision.at_us)} ago, at ${decision.value_milli / 1000}`),
   ];

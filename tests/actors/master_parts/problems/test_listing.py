@@ -37,14 +37,14 @@ def test_a_healthy_cluster_has_no_problems_even_while_a_service_starts_and_is_up
     assert list(problem_lines(rows(sim, "status")[0])) == ["No problems.", ""]
 
 
-def test_copies_without_room_are_a_problem_until_there_is_room() -> None:
+def test_instances_without_room_are_a_problem_until_there_is_room() -> None:
     sim = cluster(agents=1)
     submit(sim, "service", WEB | {"cpus": 3})
     sim.run(8)
 
     (problem,) = rows(sim, "status")[0]["problems"]
-    assert titles(sim) == [("critical", "service-unplaced", "web has 1 of 2 copies ready")]
-    assert problem["text"].startswith("No host takes 1 copy of cpus:3")
+    assert titles(sim) == [("critical", "service-unplaced", "web has 1 of 2 instances ready")]
+    assert problem["text"].startswith("No host takes 1 instance of cpus:3")
     assert "  $ mesos-actor why web" in problem_lines(rows(sim, "status")[0])
     sim.add_agent()
     sim.run(8)
@@ -157,7 +157,7 @@ def test_hosts_with_the_same_problem_share_a_row_and_a_new_leader_knows_the_jobs
 
     assert [title for _, _, title in titles(sim)] == [
         "2 hosts are disconnected",
-        "web has 0 of 1 copy ready",
+        "web has 0 of 1 instance ready",
         f"Master {old.address.split('/')[2]} does not answer",
     ]
     old.start()
@@ -192,7 +192,7 @@ def test_a_masters_full_disk_is_a_problem_until_there_is_space(masters: int, sev
 
 
 @pytest.mark.slow
-def test_an_unready_copy_keeps_its_reason_through_a_change_of_leader() -> None:
+def test_an_unready_instance_keeps_its_reason_through_a_change_of_leader() -> None:
     sim = cluster(agents=1, masters=3)
     sim.agents[0].probes = lambda _: False
     submit(sim, "service", WEB | {"instances": 1, "readiness_check": {"command": ["true"]}})
@@ -311,13 +311,13 @@ def test_a_service_that_is_up_may_wait_its_turn(has_quota: bool) -> None:
 
     for _ in range(2):
         sim.run(10)
-        assert titles(sim) == [("critical", "service-unplaced", "down has 0 of 1 copy ready")]
+        assert titles(sim) == [("critical", "service-unplaced", "down has 0 of 1 instance ready")]
     assert "wait" in why_blocked(instruct(sim, web, "show"))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_quota", [False, True])
-def test_a_service_does_not_wait_its_turn_for_more_copies_than_could_ever_run(has_quota: bool) -> None:
+def test_a_service_does_not_wait_its_turn_for_more_instances_than_could_ever_run(has_quota: bool) -> None:
     sim = cluster(agents=1, resources=f"cpus:{16 if has_quota else 3};mem:4096")
     if has_quota:
         ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("eng"), limits={"cpus": 3_000}),)), "cluster")
@@ -326,11 +326,11 @@ def test_a_service_does_not_wait_its_turn_for_more_copies_than_could_ever_run(ha
     submit(sim, "service", WEB | {"role": "eng", "instances": 12})
     sim.run(20)
 
-    assert [title for _, _, title in titles(sim)] == ["web has 2 of 12 copies ready"]
+    assert [title for _, _, title in titles(sim)] == ["web has 2 of 12 instances ready"]
 
 
 @pytest.mark.slow
-def test_a_lost_copy_is_a_problem_although_it_only_waits_for_a_batch() -> None:
+def test_a_lost_instance_is_a_problem_although_it_only_waits_for_a_batch() -> None:
     sim = cluster(agents=3, resources="cpus:1;mem:1024")
     web = submit(sim, "service", WEB)
     submit(sim, "batch", {"name": "b", "task": [{"name": "t", "command": ["sleep", "99"], "cpus": 1}]})
@@ -339,7 +339,7 @@ def test_a_lost_copy_is_a_problem_although_it_only_waits_for_a_batch() -> None:
     ask(sim, CordonAgent(OperationId("d"), host, drain=Drain(force=True)), "cluster")
     sim.run(20)
 
-    assert ("critical", "service-unplaced", "web has 1 of 2 copies ready") in titles(sim)
+    assert ("critical", "service-unplaced", "web has 1 of 2 instances ready") in titles(sim)
 
 
 def test_a_list_that_could_not_examine_all_jobs_says_so(monkeypatch: pytest.MonkeyPatch) -> None:

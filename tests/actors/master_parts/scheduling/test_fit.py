@@ -13,7 +13,7 @@ from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.features.jobs.placement import HostPorts
 from mesos_actor.features.jobs.service.demands import ServiceDemands
 from mesos_actor.features.jobs.service.drain import MovableService
-from mesos_actor.features.jobs.service.plan import CopyCounts, ServicePlan
+from mesos_actor.features.jobs.service.plan import InstanceCounts, ServicePlan
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import Address, AgentId, OfferId, Role
@@ -100,11 +100,11 @@ def test_a_batch_launches_as_many_tasks_as_fit(
 
 
 @given(KEYS, hosts("h0"))
-def test_a_service_launches_as_many_copies_as_fit(keys: dict[str, Any], host: DrawnHost) -> None:
+def test_a_service_launches_as_many_instances_as_fit(keys: dict[str, Any], host: DrawnHost) -> None:
     state = MovableService(service_spec(keys))
     missing = state.missing(0)
     (demand,) = with_constraints(ServiceDemands(state, {}, {}).demands(missing))
 
-    plan = ServicePlan(CopyCounts(state, {}), HostPorts().usable([host.offer], 0), 0, missing)
+    plan = ServicePlan(InstanceCounts(state, {}), HostPorts().usable([host.offer], 0), 0, missing)
 
-    assert sum(len(part.copies) for part in plan.shares[0]) == count_by_fit(demand, host, [])
+    assert sum(len(part.instances) for part in plan.shares[0]) == count_by_fit(demand, host, [])

@@ -1,4 +1,4 @@
-"""Preemption takes batch tasks, then spare copies, and only for a guarantee the copies within a minimum."""
+"""Preemption takes batch tasks, then spare instances, and only for a guarantee the instances within a minimum."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ def hosts(count: int, cpus: int) -> SimCluster:
     return cluster(count, resources=f"cpus:{cpus};mem:2048;disk:1024;ports:[100-199]")
 
 
-def serve(sim: SimCluster, name: str, copies: int, **keys: Any) -> Any:
-    file = WORK | {"name": name, "role": "shop", "instances": copies, "constraints": ["hostname:UNIQUE"], **keys}
+def serve(sim: SimCluster, name: str, instances: int, **keys: Any) -> Any:
+    file = WORK | {"name": name, "role": "shop", "instances": instances, "constraints": ["hostname:UNIQUE"], **keys}
     job = submit(sim, "service", file)
     sim.run(10)
     return job
@@ -55,7 +55,7 @@ def kinds(sim: SimCluster) -> list[str]:
 
 @pytest.mark.parametrize("form", ["jobs", "batch", "gang"])
 @pytest.mark.parametrize("keys", [{}, STATED, STORE])
-def test_older_batch_tasks_go_before_any_copy(form: str, keys: dict[str, Any]) -> None:
+def test_older_batch_tasks_go_before_any_instance(form: str, keys: dict[str, Any]) -> None:
     sim = hosts(3, cpus=2)
     run(sim, "old", 3, constraints=["hostname:UNIQUE"])
     sim.run(10)
@@ -113,7 +113,7 @@ def test_a_priority_leaves_the_minimum(form: str, taken: int, keys: dict[str, An
     assert running(sim, "db") == 3 - taken
 
 
-def test_a_copy_whose_host_has_just_lost_power_is_not_relied_on() -> None:
+def test_an_instance_whose_host_has_just_lost_power_is_not_relied_on() -> None:
     sim = hosts(3, cpus=1)
     serve(sim, "db", 3, **STORE)
     sim.agents[0].crash(machine=True)

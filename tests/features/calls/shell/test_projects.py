@@ -81,7 +81,7 @@ def test_changed_code_runs_in_the_same_environment() -> None:
 
 
 def test_a_job_with_only_dependencies_is_defined_as_in_the_previous_release() -> None:
-    """Otherwise `apply` would replace the copies of an unchanged service."""
+    """Otherwise `apply` would replace the instances of an unchanged service."""
     task = with_local_files({"packages": ["lab/pyproject.toml", "--no-emit-workspace"]})
     assert task["packages"] == [f"pylock.{task['files'][0]['sha256'][:8]}.toml"]
 

@@ -73,7 +73,7 @@ def test_sql_and_python_agree_on_the_instance_of_a_task(task_id: str) -> None:
     assert len(read([task(task_id), task("other.0")], "", instance=instance_of(task_id))) == 1
 
 
-def test_only_the_newest_task_of_each_copy_is_sent() -> None:
+def test_only_the_newest_task_of_each_instance_is_sent() -> None:
     tasks = [task(f"web.{number % 2}.{number}", launched_us=number) for number in range(1, 100)]
 
     assert [row["task_id"] for row in read(tasks, "newest")] == ["web.1.99", "web.0.98"]

@@ -38,9 +38,9 @@ def batch(instances: int = 1) -> dict[str, Any]:
     return {"name": "b", "task": [{"name": "t", "command": ["sleep", "1"], "instances": instances, "cpus": 1}]}
 
 
-def copies(sim: SimCluster, job: FrameworkId) -> list[str]:
+def instance_task_ids(sim: SimCluster, job: FrameworkId) -> list[str]:
     sim.run(5)
-    return [copy["task_id"] for copy in instruct(sim, job)["copies"]]
+    return [instance["task_id"] for instance in instruct(sim, job)["copies"]]
 
 
 @pytest.mark.slow
@@ -87,7 +87,7 @@ def test_a_job_cannot_reserve_numbers_without_bound(numbers: int) -> None:
 def replace_a_hung_process_that_wakes_up(loses_link: bool) -> None:
     sim = cluster(agents=1)
     job = submit(sim, "service", SERVICE)
-    before, (old,) = copies(sim, job), processes(sim)
+    before, (old,) = instance_task_ids(sim, job), processes(sim)
     sim.masters[0].schedulers.kills = False
     old.pause(70_000_000)
     if loses_link:  # it then misses the news of its successor, and subscribes again
@@ -97,7 +97,7 @@ def replace_a_hung_process_that_wakes_up(loses_link: bool) -> None:
     sim.run(40)
 
     assert old.process is not None and old.process.alive() == ["runner"]
-    assert copies(sim, job)[:-1] == before
+    assert instance_task_ids(sim, job)[:-1] == before
     sim.check()
 
 

@@ -35,10 +35,10 @@ class Scene:
         return instruct(self.sim, self.jobs[name])
 
     def tasks(self, name: str) -> list[str]:
-        return [copy["task_id"] for copy in self.show(name)["copies"] if copy["running_since_us"]]
+        return [instance["task_id"] for instance in self.show(name)["copies"] if instance["running_since_us"]]
 
     def hosts(self, name: str) -> set[str]:
-        return {copy["agent_id"] for copy in self.show(name)["copies"]}
+        return {instance["agent_id"] for instance in self.show(name)["copies"]}
 
     def problems(self) -> str:
         return " ".join(f"{row['title']}. {row['text']}" for row in rows(self.sim, "problems"))

@@ -28,7 +28,7 @@ def note(service: ServiceState, task_id: str, state: TaskState, now_us: int, hea
 
 
 def running(**fields: Any) -> ServiceState:
-    """Three healthy copies at second 10."""
+    """Three healthy instances at second 10."""
     service = ServiceState(spec(**fields))
     for task in service.place(offer(), S):
         note(service, task.task_id, TaskState.RUNNING, S)

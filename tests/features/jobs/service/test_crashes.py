@@ -1,4 +1,4 @@
-"""A service that keeps crashing is noticed, however long each copy lives."""
+"""A service that keeps crashing is noticed, however long each instance lives."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ def test_an_earlier_version_that_is_applied_again_and_fails_gives_way_to_the_lat
 
 @pytest.mark.parametrize("order", ["apply", "roll back"])
 @pytest.mark.parametrize("old_task", ["ready", "unready", "ended", "starting again"])
-def test_a_change_of_course_never_ends_the_only_ready_task_of_a_copy(order: str, old_task: str) -> None:
+def test_a_change_of_course_never_ends_the_only_ready_task_of_an_instance(order: str, old_task: str) -> None:
     clock = applied()
     service = clock.service
     clock.step()

@@ -1,4 +1,4 @@
-"""A copy with a volume keeps its address, and its peers and clients can rely on that."""
+"""An instance with a volume keeps its address, and its peers and clients can rely on that."""
 
 from __future__ import annotations
 
@@ -196,7 +196,7 @@ def test_a_client_restarts_only_for_a_new_address_which_the_events_name(client: 
     assert all(f"{old_host}:102" in cause or f"{new_host}:102" in cause for cause in causes)
 
 
-def test_a_client_runs_on_while_a_copy_without_a_volume_restarts_at_its_fixed_port() -> None:
+def test_a_client_runs_on_while_an_instance_without_a_volume_restarts_at_its_fixed_port() -> None:
     scene = StoreScene()
     slow_check = {"tcp": True, "delay": "15s"}
     scene.apply("web", instances=4, ports={"http": 110}, readiness_check=slow_check)

@@ -1,4 +1,4 @@
-"""A stop-first update gets its images before it stops a copy."""
+"""A stop-first update gets its images before it stops an instance."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def updating(old: dict[str, Any], new: dict[str, Any]) -> Scene:
 
 
 @pytest.mark.parametrize("fault", ["none", "leader", "agents"])
-def test_the_copy_runs_until_its_host_has_the_image(registry: Registry, fault: str) -> None:
+def test_the_instance_runs_until_its_host_has_the_image(registry: Registry, fault: str) -> None:
     scene = updating(OLD, NEW)
     assert len(registry.pulls) == 1
     if fault == "leader":
@@ -92,7 +92,7 @@ def test_a_pull_that_hangs_ends_the_update_at_its_deadline(registry: Registry) -
     assert "is pulling db:2" in scene.show("db")["update"]["failure"]
 
 
-def test_each_host_pulls_before_its_own_copy_stops(registry: Registry) -> None:
+def test_each_host_pulls_before_its_own_instance_stops(registry: Registry) -> None:
     keys = {"instances": 2, "constraints": ["hostname:UNIQUE"]}
     scene = updating(OLD | keys, NEW | keys)
 

@@ -16,7 +16,7 @@ MOUNTS = ["db.data.0:shared"]
 
 
 @pytest.mark.parametrize("own", [{}, {"volume": VOLUME}])
-def test_the_copies_wait_for_the_volume_and_run_on_its_host(own: dict[str, Any]) -> None:
+def test_the_instances_wait_for_the_volume_and_run_on_its_host(own: dict[str, Any]) -> None:
     scene = Scene()
     scene.apply("worker", mounts=MOUNTS, instances=3, **own)
     assert "has no volume db.data.0" in scene.problems()
@@ -32,7 +32,7 @@ def test_the_copies_wait_for_the_volume_and_run_on_its_host(own: dict[str, Any])
     assert scene.problems() == ""
 
 
-def test_the_copies_move_with_the_volume() -> None:
+def test_the_instances_move_with_the_volume() -> None:
     scene = Scene()
     scene.apply("db", volume=VOLUME)
     scene.apply("worker", mounts=MOUNTS)
@@ -45,7 +45,7 @@ def test_the_copies_move_with_the_volume() -> None:
     assert scene.hosts("db") == scene.hosts("worker") == {target}
 
 
-def test_the_copies_follow_a_volume_that_is_made_anew() -> None:
+def test_the_instances_follow_a_volume_that_is_made_anew() -> None:
     scene = Scene()
     scene.apply("db", volume=VOLUME)
     scene.apply("worker", mounts=MOUNTS)

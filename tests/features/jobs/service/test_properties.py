@@ -13,7 +13,7 @@ from tests.features.jobs.service.service_states import S, note, offer, running, 
 
 ENDS = (TaskState.FAILED, TaskState.FINISHED, TaskState.KILLED, TaskState.UNREACHABLE)
 MOST = 5
-"""Copies."""
+"""Instances."""
 
 sizes = st.integers(0, MOST)
 orders = st.sampled_from([START_FIRST, STOP_FIRST])
@@ -31,8 +31,8 @@ class Operated(RuleBasedStateMachine):
 
     def healthy(self) -> int:
         return sum(
-            self.service.is_healthy(copy.running_since_us, self.now) and copy.task_id not in self.ending
-            for copy in self.service.copies.values()
+            self.service.is_healthy(instance.running_since_us, self.now) and instance.task_id not in self.ending
+            for instance in self.service.instances.values()
         )
 
     def step(self, seconds: float) -> None:
@@ -98,7 +98,7 @@ class Operated(RuleBasedStateMachine):
             self.step(2)
             self.what_was_told_to_end_has_ended()
 
-        assert [copy.version for copy in self.service.slots() if copy.running_since_us] == [self.service.version] * 4
+        assert [instance.version for instance in self.service.slots() if instance.running_since_us] == [self.service.version] * 4
         assert len(self.service.by_task) == 4
 
 

@@ -1,4 +1,4 @@
-"""How an update is judged, held and undone. Each test begins with healthy copies of version 0."""
+"""How an update is judged, held and undone. Each test begins with healthy instances of version 0."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def sicken(clock: Clock, task_id: str) -> None:
 
 
 @ORDERS
-def test_an_updated_copy_that_turns_unready_holds_the_update_and_then_fails_it(order: str) -> None:
+def test_an_updated_instance_that_turns_unready_holds_the_update_and_then_fails_it(order: str) -> None:
     clock = applied(order, instances=3)
     run(clock, 3)
     sicken(clock, "web.0.2")
@@ -39,7 +39,7 @@ def test_an_updated_copy_that_turns_unready_holds_the_update_and_then_fails_it(o
     assert clock.service.trial.failure.startswith("web.0.2 is no longer ready")
 
 
-def test_a_copy_that_keeps_turning_unready_fails_the_update() -> None:
+def test_an_instance_that_keeps_turning_unready_fails_the_update() -> None:
     clock = applied(update={"canary": 1})
     for _ in range(3):
         run(clock, 4)
@@ -51,7 +51,7 @@ def test_a_copy_that_keeps_turning_unready_fails_the_update() -> None:
 
 
 @pytest.mark.parametrize(("state", "healthy"), [(TaskState.RUNNING, False), (TaskState.FAILED, None), (None, None)])
-def test_a_copy_is_not_healthy_without_its_sidecar(state: TaskState | None, healthy: bool | None) -> None:
+def test_an_instance_is_not_healthy_without_its_sidecar(state: TaskState | None, healthy: bool | None) -> None:
     clock = applied(sidecar=[{"name": "side", "shell": "true", "mem": 0}])
     clock.step()
     if state is not None:
@@ -125,7 +125,7 @@ def test_a_paused_update_stands_still_and_has_no_deadline(order: str) -> None:
     run(clock, 8)
 
     assert clock.versions() == [1, 1, 1]
-    with pytest.raises(InvalidInput, match="no copy left to update"):
+    with pytest.raises(InvalidInput, match="no instance left to update"):
         clock.service.pause(True)
 
 
@@ -140,7 +140,7 @@ def test_a_rollback_after_promotion_waits_for_nobody() -> None:
     assert clock.versions() == [0, 0, 0] and not clock.service.is_updating
 
 
-def test_a_rollback_is_not_held_up_by_an_old_copy_that_was_unready_before() -> None:
+def test_a_rollback_is_not_held_up_by_an_old_instance_that_was_unready_before() -> None:
     clock = applied()
     run(clock, 3)
     sicken(clock, "web.2.1")
@@ -174,7 +174,7 @@ def test_the_deadline_counts_from_apply_for_a_canary_that_fits_nowhere() -> None
     assert clock.launched == []
 
 
-def test_a_rollback_restores_neither_an_old_number_nor_a_version_that_ran_no_copy() -> None:
+def test_a_rollback_restores_neither_an_old_number_nor_a_version_that_ran_no_instance() -> None:
     clock = Clock(running())
     clock.service.scale(0)
     clock.service.apply(spec(**BETTER, instances=0))
@@ -200,7 +200,7 @@ def test_a_version_that_broke_down_after_its_rollout_is_not_returned_to() -> Non
 
 
 def test_a_service_that_was_short_of_room_can_be_updated() -> None:
-    """The third copy never finds a host."""
+    """The third instance never finds a host."""
     clock = Clock(running(instances=2))
     clock.service.scale(3)
     clock.service.apply(spec(**BETTER))
@@ -208,7 +208,7 @@ def test_a_service_that_was_short_of_room_can_be_updated() -> None:
         clock.now += S
         clock.service.advance(clock.now)
         share = [
-            one._replace(copies=[c for c in one.copies if c.index < 2]) for one in clock.service.missing(clock.now)
+            one._replace(instances=[c for c in one.instances if c.index < 2]) for one in clock.service.missing(clock.now)
         ]
         for task in clock.service.place(offer(), clock.now, share):
             note(clock.service, task.task_id, TaskState.RUNNING, clock.now)
@@ -235,14 +235,14 @@ def test_rollbacks_go_further_back_and_reach_any_kept_version() -> None:
 
 
 def spread_over(hosts: list[str], **fields: Any) -> Clock:
-    """One copy for each entry; the first letter of a host is its zone."""
+    """One instance for each entry; the first letter of a host is its zone."""
     sites: dict[str, Site] = {f"site/{host}": {"agent": host, "zone": host[0]} for host in hosts}
     kept = {key: msgspec.msgpack.encode(site) for key, site in sites.items()}
     service = ServiceState(spec(instances=len(hosts), **fields), kept)
     for host in hosts:
         (missing,) = service.missing(S)
         there = msgspec.structs.replace(offer(), agent_id=AgentId(host))
-        (task,) = service.place(there, S, [missing._replace(copies=missing.copies[:1])])
+        (task,) = service.place(there, S, [missing._replace(instances=missing.instances[:1])])
         note(service, task.task_id, TaskState.RUNNING, S)
     return Clock(service)
 
@@ -273,7 +273,7 @@ def test_scaling_down_can_keep_the_lowest_numbers() -> None:
     assert clock.killed == ["web.2.1"]
 
 
-def test_a_step_looks_at_as_few_copies_of_many_as_of_few(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_step_looks_at_as_few_instances_of_many_as_of_few(monkeypatch: pytest.MonkeyPatch) -> None:
     looks: Counter[int] = Counter()
     is_healthy = ServiceState.is_healthy
 
@@ -292,7 +292,7 @@ def test_a_step_looks_at_as_few_copies_of_many_as_of_few(monkeypatch: pytest.Mon
     assert looks[10] == looks[80]
 
 
-def test_a_paused_restart_leaves_no_trace_in_new_copies_or_the_next_restart() -> None:
+def test_a_paused_restart_leaves_no_trace_in_new_instances_or_the_next_restart() -> None:
     clock = applied()
     run(clock, 10)
     clock.service.restart()

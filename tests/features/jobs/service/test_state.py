@@ -15,14 +15,14 @@ from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from tests.features.jobs.service.service_states import S, note, offer, running, spec
 
 
-def test_every_copy_gets_a_task_with_its_own_port() -> None:
+def test_every_instance_gets_a_task_with_its_own_port() -> None:
     tasks = ServiceState(spec()).place(offer(), 0)
 
     assert [task.task_id for task in tasks] == ["web.0.1", "web.1.1", "web.2.1"]
     assert [task.command.env["PORT0"] for task in tasks if task.command] == ["100", "101", "102"]
 
 
-def test_a_copy_that_dies_is_started_again_after_a_growing_wait() -> None:
+def test_an_instance_that_dies_is_started_again_after_a_growing_wait() -> None:
     service = running()
 
     note(service, "web.1.1", TaskState.FAILED, 10 * S)
@@ -50,21 +50,21 @@ def test_a_launch_that_a_bound_refuses_is_repeated_after_a_pause(reason: Reason,
         assert service.next_wake_us(now_us) == now_us + S
 
 
-def test_a_long_run_resets_a_copys_failure_count() -> None:
+def test_a_long_run_resets_an_instances_failure_count() -> None:
     service = running(backoff_max="30s")
     note(service, "web.1.1", TaskState.FAILED, 10 * S)
     (second,) = service.place(offer(), 11 * S)
-    (copy,) = (copy for copy in service.copies.values() if copy.task_id == second.task_id)
+    (instance,) = (instance for instance in service.instances.values() if instance.task_id == second.task_id)
     note(service, second.task_id, TaskState.RUNNING, 12 * S)
 
-    assert service.failures(copy, 42 * S) == 1
-    assert service.failures(copy, 43 * S) == 0
+    assert service.failures(instance, 42 * S) == 1
+    assert service.failures(instance, 43 * S) == 0
     note(service, second.task_id, TaskState.FAILED, 43 * S)
-    assert service.failures(copy, 43 * S) == 1
+    assert service.failures(instance, 43 * S) == 1
     assert service.next_wake_us(43 * S) == 44 * S
 
 
-def test_a_lost_copy_is_replaced_at_once_and_not_wanted_back() -> None:
+def test_a_lost_instance_is_replaced_at_once_and_not_wanted_back() -> None:
     service = running()
 
     note(service, "web.2.1", TaskState.UNREACHABLE, 10 * S)
@@ -87,7 +87,7 @@ def test_scaling_replaces_nothing_and_ends_only_what_is_too_many() -> None:
 
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
-def test_scaling_down_keeps_working_copies_until_the_lowest_copies_work(order: str) -> None:
+def test_scaling_down_keeps_working_instances_until_the_lowest_instances_work(order: str) -> None:
     service = running(update={"order": order}, scale_down="highest")
     note(service, "web.0.1", TaskState.FAILED, 10 * S)
     service.scale(1)
@@ -101,7 +101,7 @@ def test_scaling_down_keeps_working_copies_until_the_lowest_copies_work(order: s
 
 
 @pytest.mark.parametrize("ended", range(3))
-def test_scaling_down_drops_an_empty_slot_before_a_starting_copy(ended: int) -> None:
+def test_scaling_down_drops_an_empty_slot_before_a_starting_instance(ended: int) -> None:
     service = ServiceState(spec())
     service.place(offer(), 0)
     note(service, f"web.{ended}.1", TaskState.FINISHED, S)
@@ -110,7 +110,7 @@ def test_scaling_down_drops_an_empty_slot_before_a_starting_copy(ended: int) -> 
     assert service.members == {0, 1, 2} - {ended}
 
 
-def test_scaling_to_zero_ends_all_copies() -> None:
+def test_scaling_to_zero_ends_all_instances() -> None:
     service = running()
     note(service, "web.0.1", TaskState.FAILED, 10 * S)
     service.scale(0)
@@ -129,7 +129,7 @@ def test_a_service_is_restored_from_its_records() -> None:
     assert again.place(offer(), 0) == []
 
 
-def test_removal_ends_every_copy_and_then_the_service() -> None:
+def test_removal_ends_every_instance_and_then_the_service() -> None:
     service = running()
     service.remove()
     for task_id, _agent in service.advance(10 * S):
@@ -140,7 +140,7 @@ def test_removal_ends_every_copy_and_then_the_service() -> None:
     assert service.place(offer(), 12 * S) == []
 
 
-def test_no_more_copies_are_launched_at_once_than_one_message_holds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_more_instances_are_launched_at_once_than_one_message_holds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_state, "MAX_TASKS_BYTES", 10_000)
     service = ServiceState(spec(env={"LONG": "y" * 3_500}))
 
@@ -152,52 +152,52 @@ def test_no_more_copies_are_launched_at_once_than_one_message_holds(monkeypatch:
 
 
 def lose_agents(service: ServiceState, count: int, now: int = 10 * S) -> str:
-    """Let the agent of copy 0 be lost so often; the last task that it had."""
-    task_id = service.copies[0].task_id
+    """Let the agent of instance 0 be lost so often; the last task that it had."""
+    task_id = service.instances[0].task_id
     for number in range(count):
-        task_id = service.copies[0].task_id
+        task_id = service.instances[0].task_id
         note(service, task_id, TaskState.UNREACHABLE, now + number)
         service.place(replace(offer(), agent_id=AgentId(f"after-{task_id}")), now + number)
     return task_id
 
 
-def test_a_copy_that_may_be_what_ends_its_agents_is_given_up_until_the_service_is_applied_anew() -> None:
+def test_an_instance_that_may_be_what_ends_its_agents_is_given_up_until_the_service_is_applied_anew() -> None:
     service = running()
     lose_agents(service, 2)
-    assert service.copies[0].task_id
+    assert service.instances[0].task_id
     lose_agents(service, 1)
 
-    assert not service.copies[0].task_id
-    assert "3 agents in a row were lost while they ran it" in service.copies[0].given_up
+    assert not service.instances[0].task_id
+    assert "3 agents in a row were lost while they ran it" in service.instances[0].given_up
     assert service.empty_slots(10**15) == []
     again = ServiceState(spec(), dict(service.take_changes()))
     assert again.empty_slots(10**15) == []
     assert not again.apply(spec())
-    assert [copy.index for copy in again.empty_slots(10**15)] == [0]
+    assert [instance.index for instance in again.empty_slots(10**15)] == [0]
 
 
-def test_an_agent_that_comes_back_with_its_copy_was_not_lost() -> None:
+def test_an_agent_that_comes_back_with_its_instance_was_not_lost() -> None:
     service = running()
     last = lose_agents(service, 3)
-    agent_id = service.copies[0].lost_hosts[-1]
+    agent_id = service.instances[0].lost_hosts[-1]
     service.apply_status(Status(TaskId(last), TaskState.RUNNING, Source.AGENT, agent_id=agent_id), 11 * S)
 
-    assert [copy.index for copy in service.empty_slots(11 * S)] == [0]
-    assert len(service.copies[0].lost_hosts) == 2
+    assert [instance.index for instance in service.empty_slots(11 * S)] == [0]
+    assert len(service.instances[0].lost_hosts) == 2
 
 
-def test_a_day_of_running_resets_a_copys_count_of_lost_agents() -> None:
+def test_a_day_of_running_resets_an_instances_count_of_lost_agents() -> None:
     service = running()
     for day in range(1, 6):
-        task_id = service.copies[0].task_id
+        task_id = service.instances[0].task_id
         note(service, task_id, TaskState.UNREACHABLE, day * 3 * FORGIVE_US)
         (task,) = service.place(replace(offer(), agent_id=AgentId(f"h{day}")), day * 3 * FORGIVE_US)
         note(service, task.task_id, TaskState.RUNNING, day * 3 * FORGIVE_US)
 
-    assert len(service.copies[0].lost_hosts) == 1
+    assert len(service.instances[0].lost_hosts) == 1
 
 
-def test_an_unready_copy_shows_the_latest_reason_that_its_agent_gave() -> None:
+def test_an_unready_instance_shows_the_latest_reason_that_its_agent_gave() -> None:
     service = running()
     for source, text in ((Source.AGENT, "refused"), (Source.AGENT, "status 503"), (Source.MASTER, "reconciled")):
         service.apply_status(Status(TaskId("web.0.1"), TaskState.RUNNING, source, message=text, healthy=False), 10 * S)

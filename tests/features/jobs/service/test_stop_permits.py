@@ -174,10 +174,10 @@ def test_without_rollback_the_old_version_never_gets_migrated_data(mistake: dict
     scene.sim.run(150)
 
     assert scene.show("db")["update"]["stopped"]
-    assert sorted(copy["version"] for copy in scene.show("db")["copies"]) == [0, 0, 1]
+    assert sorted(instance["version"] for instance in scene.show("db")["copies"]) == [0, 0, 1]
 
     scene.change(env={"MENDED": "yes"}, update={})  # the host may be withheld for a minute, so more time is needed
     scene.sim.run(200)
 
-    assert [copy["version"] for copy in scene.show("db")["copies"]] == [2, 2, 2]
+    assert [instance["version"] for instance in scene.show("db")["copies"]] == [2, 2, 2]
     assert scene.problems() == ""

@@ -1,4 +1,4 @@
-"""What users are told when the cluster has stopped a copy."""
+"""What users are told when the cluster has stopped an instance."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ STUBBORN = ["sim-task", "9999", "0", "ignores-term"]
 
 
 @pytest.mark.parametrize("keys", [{"volume": VOLUME}, {"min_instances": 2}, {"update": {"order": "stop-first"}}])
-def test_a_drain_is_critical_only_once_another_copy_is_lost(keys: dict[str, Any]) -> None:
+def test_a_drain_is_critical_only_once_another_instance_is_lost(keys: dict[str, Any]) -> None:
     scene = Scene()
     scene.apply("db", instances=3, constraints=["hostname:UNIQUE"], **keys)
 
@@ -36,7 +36,7 @@ def test_a_drain_is_critical_only_once_another_copy_is_lost(keys: dict[str, Any]
 
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
-def test_a_copy_that_outlasts_its_grace_is_named_until_copies_stop_in_time(order: str) -> None:
+def test_an_instance_that_outlasts_its_grace_is_named_until_instances_stop_in_time(order: str) -> None:
     scene = Scene()
     scene.apply("db", command=STUBBORN, kill_grace="2s", update={"order": order})
     scene.apply("db", kill_grace="2s", update={"order": order})

@@ -1,4 +1,4 @@
-"""An edited template with `on_change = "nothing"` reaches the running copies."""
+"""An edited template with `on_change = "nothing"` reaches the running instances."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def updated(old: dict[str, Any], new: dict[str, Any]) -> Scene:
 
 
 @pytest.mark.parametrize("keys", [{}, {"volume": VOLUME, "min_instances": 2}, {"update": {"parallel": 2}}])
-def test_an_edit_and_its_rollback_replace_no_copy(keys: dict[str, Any]) -> None:
+def test_an_edit_and_its_rollback_replace_no_instance(keys: dict[str, Any]) -> None:
     scene = updated(template("old") | keys, template("new") | keys)
     assert files(scene) == ["new", "new"]
     assert scene.show("proxy")["update"]["done"]
@@ -64,7 +64,7 @@ def test_a_sidecar_gets_its_file_unless_it_has_finished(seconds: str, text: str)
         (template("old", "restart") | INIT, template("new", "restart") | INIT),
     ],
 )
-def test_any_other_change_replaces_the_copies(old: dict[str, Any], new: dict[str, Any]) -> None:
+def test_any_other_change_replaces_the_instances(old: dict[str, Any], new: dict[str, Any]) -> None:
     assert updated(old, new).tasks("proxy") == ["proxy.0.2", "proxy.1.2"]
 
 
@@ -120,6 +120,6 @@ def test_an_interrupted_edit_ends_with_the_wanted_files(fault: str, after_s: flo
 
 
 def test_the_invariant_finds_a_rollback_that_forgets_an_unconfirmed_edit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ServiceState, "_begin_edit", lambda state, copy: state.editing.append(copy))
+    monkeypatch.setattr(ServiceState, "_begin_edit", lambda state, instance: state.editing.append(instance))
     with pytest.raises(InvariantViolation, match="edits-reach-tasks"):
         updated(template("old"), template("{{ 1 / 0 }}"))

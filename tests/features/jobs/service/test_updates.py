@@ -1,4 +1,4 @@
-"""How another version takes over a service, walked through by hand. Each test begins with copies that run version 0."""
+"""How another version takes over a service, walked through by hand. Each test begins with instances that run version 0."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.features.jobs.service.service_states import S, note, offer, running, 
 from tests.features.jobs.service.update_steps import BETTER, Clock, applied
 
 
-def test_a_copy_is_ended_once_its_replacement_is_healthy() -> None:
+def test_an_instance_is_ended_once_its_replacement_is_healthy() -> None:
     clock = applied()
     for index in range(3):
         clock.step()
@@ -38,7 +38,7 @@ def test_as_many_are_replaced_at_a_time_as_is_asked(parallel: int | str) -> None
     assert clock.killed == ["web.0.1", "web.1.1"]
 
 
-def test_where_there_is_no_room_for_one_more_a_copy_is_ended_first() -> None:
+def test_where_there_is_no_room_for_one_more_an_instance_is_ended_first() -> None:
     clock = applied("stop-first")
     for index in range(3):
         assert clock.service.place(offer(), clock.now) == []
@@ -94,7 +94,7 @@ def test_a_replacement_that_never_begins_to_run_stops_the_update() -> None:
     assert clock.killed == [task.task_id]
 
 
-def test_a_copy_that_is_lost_during_an_update_is_replaced_by_what_ran_there() -> None:
+def test_an_instance_that_is_lost_during_an_update_is_replaced_by_what_ran_there() -> None:
     clock = applied()
     clock.step(runs=False)
     note(clock.service, "web.2.1", TaskState.UNREACHABLE, clock.now)
@@ -137,7 +137,7 @@ def test_a_correction_of_what_ran_well_once_and_now_fails_runs_at_once() -> None
     ],
     ids=str,
 )
-def test_a_change_that_does_not_affect_tasks_replaces_no_copy(fields: dict[str, Any]) -> None:
+def test_a_change_that_does_not_affect_tasks_replaces_no_instance(fields: dict[str, Any]) -> None:
     clock = Clock(running())
 
     assert not clock.service.apply(spec(**fields))
@@ -158,11 +158,11 @@ def test_a_change_that_does_not_affect_tasks_replaces_no_copy(fields: dict[str, 
     ],
     ids=str,
 )
-def test_a_change_that_affects_tasks_replaces_the_copies(fields: dict[str, Any]) -> None:
+def test_a_change_that_affects_tasks_replaces_the_instances(fields: dict[str, Any]) -> None:
     assert Clock(running()).service.apply(spec(**fields))
 
 
-def test_a_rollback_keeps_the_copies_of_the_last_good_version() -> None:
+def test_a_rollback_keeps_the_instances_of_the_last_good_version() -> None:
     clock = applied()
     clock.step()
     clock.step(2)
@@ -222,7 +222,7 @@ def test_a_restart_replaces_every_task_with_the_same_version(order: str) -> None
     assert clock.versions() == [0, 0, 0]
 
 
-def test_a_copy_that_ends_during_its_restart_is_succeeded_at_once() -> None:
+def test_an_instance_that_ends_during_its_restart_is_succeeded_at_once() -> None:
     clock = Clock(running())
     clock.service.restart()
     clock.step()
@@ -269,9 +269,9 @@ def test_a_version_that_comes_up_and_fails_later_goes_no_further() -> None:
     clock = applied(instances=3)
     for _ in range(100):
         clock.step(0.5)
-        for copy in clock.service.slots():
-            if copy.version == 1 and copy.running_since_us and clock.now - copy.running_since_us >= 3 * S:
-                note(clock.service, copy.task_id, TaskState.FAILED, clock.now)
+        for instance in clock.service.slots():
+            if instance.version == 1 and instance.running_since_us and clock.now - instance.running_since_us >= 3 * S:
+                note(clock.service, instance.task_id, TaskState.FAILED, clock.now)
 
     assert clock.service.trial.failure == "web.0.4: "
     assert clock.versions() == [0, 0, 0]
@@ -293,7 +293,7 @@ def test_scaling_up_uses_the_current_version(order: str) -> None:
     assert clock.versions() == [1, 1, 1]
 
 
-def test_copies_that_are_wanted_again_do_not_begin_with_a_version_that_does_not_come_up() -> None:
+def test_instances_that_are_wanted_again_do_not_begin_with_a_version_that_does_not_come_up() -> None:
     clock = applied(instances=1, update={"auto_rollback": False})
     for _ in range(10):
         clock.step(1, runs=False)
@@ -304,7 +304,7 @@ def test_copies_that_are_wanted_again_do_not_begin_with_a_version_that_does_not_
     assert clock.versions() == [0, 0, 0, 0, 0]
 
 
-def test_copies_that_become_fewer_with_an_update_stay_until_it_is_done() -> None:
+def test_instances_that_become_fewer_with_an_update_stay_until_it_is_done() -> None:
     clock = applied(instances=1)
     clock.step()
     assert clock.killed == []

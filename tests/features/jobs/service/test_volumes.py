@@ -11,7 +11,7 @@ from tests.features.jobs.service.service_scene import VOLUME, Scene
 pytestmark = pytest.mark.slow
 
 
-def test_the_only_copy_starts_empty_only_when_its_owner_says_so() -> None:
+def test_the_only_instance_starts_empty_only_when_its_owner_says_so() -> None:
     scene = Scene()
     scene.apply("db", volume=VOLUME)
     scene.lose_host_of("db")
@@ -31,7 +31,7 @@ def test_the_only_copy_starts_empty_only_when_its_owner_says_so() -> None:
     assert scene.tasks("db") == []
 
 
-def test_the_copy_does_not_start_on_a_restore_that_may_be_half_done() -> None:
+def test_the_instance_does_not_start_on_a_restore_that_may_be_half_done() -> None:
     scene = Scene()
     scene.apply("db", volume=VOLUME)
     scene.lose_host_of("db")
@@ -47,7 +47,7 @@ def test_the_copy_does_not_start_on_a_restore_that_may_be_half_done() -> None:
     assert scene.hosts("db") == {agent_id}
 
 
-def test_a_copy_with_peers_starts_empty() -> None:
+def test_an_instance_with_peers_starts_empty() -> None:
     scene = Scene()
     scene.apply("etcd", volume=VOLUME, instances=2)
     scene.lose_host_of("etcd")

@@ -1,4 +1,4 @@
-"""A step of an update costs no more with many copies. Work is counted: the lines that run, and the items sorted."""
+"""A step of an update costs no more with many instances. Work is counted: the lines that run, and the items sorted."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.features.jobs.service.drain import MovableService
-from mesos_actor.features.jobs.service.plan import CopyCounts, ServicePlan
+from mesos_actor.features.jobs.service.plan import InstanceCounts, ServicePlan
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.resources.attributes import Attributes
@@ -26,17 +26,17 @@ def in_zone(zone: str) -> Offer:
     return replace(offer(), attributes=Attributes.parse(f"zone:{zone}"))
 
 
-def work_of_steps(copies: int, kept_share: float, order: str, monkeypatch: pytest.MonkeyPatch) -> int:
+def work_of_steps(instances: int, kept_share: float, order: str, monkeypatch: pytest.MonkeyPatch) -> int:
     """Update a service, which moves to a new host with each step, and count the work after the first steps."""
-    service = MovableService(spec(instances=copies, cpus=1, ports=0))
-    counts, work, now_us, plain_sorted = CopyCounts(service, {}), 0, 0, sorted
+    service = MovableService(spec(instances=instances, cpus=1, ports=0))
+    counts, work, now_us, plain_sorted = InstanceCounts(service, {}), 0, 0, sorted
 
     def step() -> None:
         nonlocal now_us
         now_us += 10 * S
         for task_id, _ in service.advance(now_us):
             note(service, task_id, TaskState.KILLED, now_us)
-        host = replace(in_zone("z"), agent_id=AgentId(f"a{now_us}"), resources=Resources.of(cpus=copies))
+        host = replace(in_zone("z"), agent_id=AgentId(f"a{now_us}"), resources=Resources.of(cpus=instances))
         (share,) = ServicePlan(counts, [host], 0, service.missing(now_us)).shares
         for task in service.place(host, now_us, share):
             note(service, task.task_id, TaskState.RUNNING, now_us)
@@ -55,7 +55,7 @@ def work_of_steps(copies: int, kept_share: float, order: str, monkeypatch: pytes
 
     step()
     step()
-    service.apply(spec(instances=int(copies * kept_share), cpus=1, ports=0, env={"V": "2"}, update={"order": order}))
+    service.apply(spec(instances=int(instances * kept_share), cpus=1, ports=0, env={"V": "2"}, update={"order": order}))
     for _ in range(4):
         step()
     behind, tracer = len(service.behind), sys.gettrace()
@@ -72,14 +72,14 @@ def work_of_steps(copies: int, kept_share: float, order: str, monkeypatch: pytes
 
 
 @pytest.mark.parametrize(("kept_share", "order"), [(1, "start-first"), (1, "stop-first"), (0.5, "start-first")])
-def test_a_step_costs_no_more_with_many_copies(kept_share: float, order: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    few, many = (work_of_steps(copies, kept_share, order, monkeypatch) for copies in (40, 400))
+def test_a_step_costs_no_more_with_many_instances(kept_share: float, order: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    few, many = (work_of_steps(instances, kept_share, order, monkeypatch) for instances in (40, 400))
     assert many < 1.02 * few
 
 
-def test_copies_are_counted_again_when_their_host_turns_out_to_have_another_zone() -> None:
+def test_instances_are_counted_again_when_their_host_turns_out_to_have_another_zone() -> None:
     service = MovableService(spec())
-    counts = CopyCounts(service, {})
+    counts = InstanceCounts(service, {})
     service.place(offer(), S)
     for zone in ("east", "west"):
         counts.refresh()

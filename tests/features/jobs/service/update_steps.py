@@ -32,7 +32,7 @@ class Clock:
             note(self.service, task.task_id, TaskState.RUNNING if runs else TaskState.FAILED, self.now)
 
     def versions(self) -> list[int]:
-        return [copy.version for copy in self.service.slots() if copy.task_id]
+        return [instance.version for instance in self.service.slots() if instance.task_id]
 
 
 def applied(order: str = "start-first", **fields: Any) -> Clock:

@@ -19,7 +19,7 @@ WEB = {"name": "web", "command": ["serve"], "ports": 1}
         ({"cpu": 0.5, "http": "/"}, "has cpu and http"),
         ({"cpu": 70}, "write 0.7"),
         ({"cpu": float("nan")}, "write 0.7"),
-        ({"cpu": 0.5, "min": 0}, "no copy to ask"),
+        ({"cpu": 0.5, "min": 0}, "no instance to ask"),
         ({"cpu": 0.5, "min": 4}, "max: 3 is not from 4"),
         ({"cpu": 0.5, "per_copy": 2}, "per_copy: has no meaning"),
         ({"cpu": 0.5, "intervall": 2}, "did you mean 'interval'"),

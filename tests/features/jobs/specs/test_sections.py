@@ -48,7 +48,7 @@ def test_the_default_port_is_the_first_as_the_task_sees_it(container: object, po
 
 
 @pytest.mark.parametrize("gets_ready", [True, False])
-def test_an_update_keeps_the_old_copy_until_the_new_one_is_ready(gets_ready: bool) -> None:
+def test_an_update_keeps_the_old_instance_until_the_new_one_is_ready(gets_ready: bool) -> None:
     sim = cluster(1)
     service = sim.spawn(lambda: Service(service_spec(WEB)))
     sim.run(1)
@@ -73,6 +73,6 @@ def test_a_task_that_is_killed_as_unhealthy_has_failed() -> None:
     service = sim.spawn(Service(service_spec(FAILING)))
     batch = sim.spawn(Batch(batch_spec({"name": "b", "task": [{**FAILING, "retries": 1}]})))
 
-    sim.until(lambda: service.state.copies[0].failures == 3 and bool(batch.state.outcome))
+    sim.until(lambda: service.state.instances[0].failures == 3 and bool(batch.state.outcome))
 
     assert "Health check failed (3 of 3)" in batch.state.outcome

@@ -36,7 +36,7 @@ def test_a_sidecar_does_not_keep_a_batch_alive_and_its_failure_counts(change: di
     assert outcome in batch.state.outcome
 
 
-def test_a_changed_sidecar_replaces_the_whole_copy() -> None:
+def test_a_changed_sidecar_replaces_the_whole_instance() -> None:
     sim = cluster(1, resources="cpus:2;mem:1000;ports:[1-9]")
     service = sim.spawn(Service(service_spec({**MAIN, "sidecar": [SIDE]})))
     sim.run(1)

@@ -10,7 +10,7 @@ from tests.simulation.checks.elastic_scene import MIN_AGE_S, Scene, task
 
 
 class Service:
-    """It has two copies, the older first, and a minimum of one."""
+    """It has two instances, the older first, and a minimum of one."""
 
     def __init__(self) -> None:
         sim = Scene(2).sim
@@ -22,14 +22,14 @@ class Service:
         occupants = [occupant for agent_id in state.hosts for occupant in state.facts.occupants(agent_id)]
         occupants.sort(key=lambda occupant: occupant.since_us)
         tasks = sim.leader.cluster.frameworks[job].tasks.values()
-        self.oldest = next(copy for copy in tasks if copy is occupants[0].subject)
+        self.oldest = next(instance for instance in tasks if instance is occupants[0].subject)
         self.holdings = [VictimCandidate(occupant, occupant.load, state.kinds.zero) for occupant in occupants]
 
     def read_tasks(self, now_us: int = 0) -> ElasticTasks:
         return ElasticTasks(Snapshot(self._state, now_us), MIN_AGE_S * 1_000_000)
 
 
-def test_the_minimum_is_the_oldest_copy_that_is_not_unhealthy() -> None:
+def test_the_minimum_is_the_oldest_instance_that_is_not_unhealthy() -> None:
     service = Service()
     for healthy, may_yield in ((None, [False, True]), (True, [False, True]), (False, [True, False])):
         service.oldest.healthy = healthy

@@ -10,8 +10,8 @@ from tests.features.jobs.service.service_states import spec
 
 def test_an_update_goes_on_from_records_as_they_are_stored() -> None:
     successor = ["web.0.2", "b", 5]
-    copy = [0, 2, "web.0.1", "a", 0, 0, 0, 1, False, [], 0, "", False, successor]
-    records = {"desired": [spec(instances=1), 1], "copy/0": copy}
+    instance = [0, 2, "web.0.1", "a", 0, 0, 0, 1, False, [], 0, "", False, successor]
+    records = {"desired": [spec(instances=1), 1], "copy/0": instance}
 
     service = ServiceState(spec(), {key: msgspec.msgpack.encode(value) for key, value in records.items()})
 

@@ -1,11 +1,11 @@
-"""One copy of a small web service. Listens on PORT0 and answers every GET with a greeting."""
+"""One instance of a small web service. Listens on PORT0 and answers every GET with a greeting."""
 
 from __future__ import annotations
 
 import os
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-BODY = f"{os.environ['GREETING']} from copy {os.environ['MESOS_ACTOR_INDEX']}\n".encode()
+BODY = f"{os.environ['GREETING']} from instance {os.environ['MESOS_ACTOR_INDEX']}\n".encode()
 
 
 class Hello(BaseHTTPRequestHandler):

@@ -1,10 +1,10 @@
-"""The copies of a service: which version each one runs, and since when. Pure.
+"""The instances of a service: which version each one runs, and since when. Pure.
 
-A copy is a numbered slot that holds one task. When the task ends, the slot is refilled with the
+An instance is a numbered slot that holds one task. When the task ends, the slot is refilled with the
 same version after a back-off. Operators' orders are in `desired.py`, rolling updates in `state.py`.
 
 Every change of a slot goes through `_persist`, which also indexes it in a few sets. A step of an update reads only
-those, so its cost does not depend on the number of copies.
+those, so its cost does not depend on the number of instances.
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ Kills = list[tuple[TaskId, AgentId]]
 GONE_FOR_US = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN})
 """Not terminal for Mesos, but the slot must be refilled."""
 OWN_FAULT = frozenset({TaskState.FAILED, TaskState.FINISHED, TaskState.ERROR})
-"""States that count as the copy's own failure, including FINISHED: a service's task must not exit."""
+"""States that count as the instance's own failure, including FINISHED: a service's task must not exit."""
 MAX_FAILING_US = 10 * 60 * 1_000_000
-"""A copy that keeps failing gives up its room at its first failure after this time."""
+"""An instance that keeps failing gives up its room at its first failure after this time."""
 
 
 def is_own_fault(status: Status) -> bool:
@@ -83,7 +83,7 @@ class Successor(msgspec.Struct, array_like=True):
     away: Successor | None = None
     """The successor before this one, if its host is unreachable and this one is not launched yet."""
     was_preempted: bool = False
-    """Whether an earlier successor in this slot was preempted, and the service has not given up a copy since."""
+    """Whether an earlier successor in this slot was preempted, and the service has not given up an instance since."""
 
 
 class OwnRoom(msgspec.Struct, array_like=True):
@@ -119,7 +119,7 @@ class Spot(NamedTuple):
 
 
 class Copy(msgspec.Struct, array_like=True):
-    """One slot. `task_id` is empty while the slot has no task."""
+    """One instance of a service, as a slot. `task_id` is empty while the slot has no task."""
 
     index: int
     generation: int = 0
@@ -138,7 +138,7 @@ class Copy(msgspec.Struct, array_like=True):
     agent_losses: int = 0
     """Unused. It keeps its place, because records are stored as arrays."""
     given_up: str = ""
-    """Why the copy is not relaunched until the service is applied again."""
+    """Why the instance is not relaunched until the service is applied again."""
     is_stale: bool = False
     """Whether the task must be replaced although it has the desired version."""
     successor: Successor | None = None
@@ -171,9 +171,9 @@ class Copy(msgspec.Struct, array_like=True):
     """A task that was sent new templates and has not confirmed them, so that its files may be those of any version."""
 
 
-def is_ready(copy: Copy) -> bool:
+def is_ready(instance: Copy) -> bool:
     """Whether the slot's own task and its sidecars pass their checks, and are meant to go on."""
-    return bool(copy.running_since_us) and not copy.ending
+    return bool(instance.running_since_us) and not instance.ending
 
 
 def move_task(source: Copy, target: Copy) -> None:
@@ -185,21 +185,21 @@ def move_task(source: Copy, target: Copy) -> None:
         setattr(source, field, empty)
 
 
-def holder_of(copy: Copy, task_id: TaskId) -> Copy | Successor:
+def holder_of(instance: Copy, task_id: TaskId) -> Copy | Successor:
     """Return the record that has this task of the slot: its successor, or the slot itself."""
-    if copy.successor is not None and copy.successor.task_id == task_id:
-        return copy.successor
-    return copy
+    if instance.successor is not None and instance.successor.task_id == task_id:
+        return instance.successor
+    return instance
 
 
-def _serves(copy: Copy) -> bool:
-    return is_ready(copy) or any(holder and holder.running_since_us for holder in (copy.successor, copy.predecessor))
+def _serves(instance: Copy) -> bool:
+    return is_ready(instance) or any(holder and holder.running_since_us for holder in (instance.successor, instance.predecessor))
 
 
-def _uptime_us(copy: Copy, now_us: int) -> int:
-    if not copy.running_since_us:
+def _uptime_us(instance: Copy, now_us: int) -> int:
+    if not instance.running_since_us:
         return 0
-    return now_us - copy.running_since_us
+    return now_us - instance.running_since_us
 
 
 class Desired(msgspec.Struct, array_like=True, frozen=True):
@@ -213,7 +213,7 @@ class Desired(msgspec.Struct, array_like=True, frozen=True):
     is_proven: bool = False
     """The rollout of this version has ended well."""
     kept_instances: int = 0
-    """The number of copies retained until the update is done, if the update scales down."""
+    """The number of instances retained until the update is done, if the update scales down."""
 
 
 class Former(msgspec.Struct, array_like=True, frozen=True):
@@ -234,11 +234,11 @@ class Trial(msgspec.Struct, array_like=True):
     since_us: int = 0
     """When the deadline began to count; 0 while it does not."""
     most_healthy: int = 0
-    """The most healthy copies that the new version has had. Only a new record is progress."""
+    """The most healthy instances that the new version has had. Only a new record is progress."""
     setbacks: int = 0
-    """How often a healthy copy of the new version has ended or turned unready."""
+    """How often a healthy instance of the new version has ended or turned unready."""
     ready_before: int = 0
-    """The copies that were ready when the update began."""
+    """The instances that were ready when the update began."""
     excused: tuple[int, ...] = ()
     """Slots that had this version and were unwell before the service returned to it. They hold nothing up."""
     needs_promotion: bool = False
@@ -261,8 +261,8 @@ def _load(records: Mapping[str, bytes], key: str, kind: type[T]) -> T | None:
     return record
 
 
-class ServiceCopies:
-    """The copies, and the versions that they run. `changed` collects the records to persist."""
+class ServiceInstances:
+    """The instances, and the versions that they run. `changed` collects the records to persist."""
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         kept = kept or {}
@@ -282,7 +282,7 @@ class ServiceCopies:
             self.former = Version(former.version, former.spec)
 
         #: index -> slot. Slots beyond `instances` are retained, so that no task id is ever used twice.
-        self.copies: dict[int, Copy] = {}
+        self.instances: dict[int, Copy] = {}
         #: Task or successor -> its slot.
         self.by_task: dict[TaskId, Copy] = {}
         #: Task that is being killed -> the slot that it has left.
@@ -298,7 +298,7 @@ class ServiceCopies:
         self.sites = Sites(kept)
         #: draining agent -> whether its deadline has passed
         self.draining: dict[AgentId, bool] = {}
-        #: With `every_host`, the agents that keep their copy but take no new task. An update passes them over.
+        #: With `every_host`, the agents that keep their instance but take no new task. An update passes them over.
         self.closed_hosts = set(_load(kept, "closed-hosts", list[AgentId]) or ())
         #: The slots that should have a task; those of them that are outdated; the others that still have one.
         self.members: set[int] = set()
@@ -316,23 +316,23 @@ class ServiceCopies:
             if key.startswith("copy/"):
                 self._restore(msgspec.msgpack.decode(data, type=Copy))
         #: How many tasks all slots have had.
-        self.launches = sum(copy.generation for copy in self.copies.values())
+        self.launches = sum(instance.generation for instance in self.instances.values())
 
         self._apply_settings(desired.spec)
         if "desired" not in kept:
             self._persist_desired()
 
-    def _restore(self, copy: Copy) -> None:
+    def _restore(self, instance: Copy) -> None:
         # After a restart it is unknown whether a kill arrived, so kills are sent again.
-        copy.ending = False
-        self.copies[copy.index] = copy
-        self.leaving.update(dict.fromkeys(copy.leaving, copy))
-        self._kills += copy.leaving.items()
-        if copy.away is not None:
-            remember(self.lost, copy.away.task_id, copy)
-        for holder in (copy, copy.successor):
+        instance.ending = False
+        self.instances[instance.index] = instance
+        self.leaving.update(dict.fromkeys(instance.leaving, instance))
+        self._kills += instance.leaving.items()
+        if instance.away is not None:
+            remember(self.lost, instance.away.task_id, instance)
+        for holder in (instance, instance.successor):
             if holder is not None and holder.task_id:
-                self.by_task[holder.task_id] = copy
+                self.by_task[holder.task_id] = instance
                 if not holder.running_since_us:  # older records name no parts
                     holder.unready_parts = holder.unready_parts or (MAIN,)
 
@@ -347,52 +347,52 @@ class ServiceCopies:
         self.members = set()
         index = 0
         while not self.removing and len(self.members) < spec.instances:
-            copy = self.copies.setdefault(index, Copy(index, version=self.version))
-            if not copy.is_skipped:
+            instance = self.instances.setdefault(index, Copy(index, version=self.version))
+            if not instance.is_skipped:
                 self.members.add(index)
             index += 1
 
-        for copy in self.copies.values():
-            self._index_slot(copy)
+        for instance in self.instances.values():
+            self._index_slot(instance)
         for index in sorted(self.surplus):
-            self._drop_successor(self.copies[index])
+            self._drop_successor(self.instances[index])
 
-    def _index_slot(self, copy: Copy) -> None:
+    def _index_slot(self, instance: Copy) -> None:
         """Put the slot into the sets that it belongs to now, and take it out of the others."""
-        is_member = copy.index in self.members
-        is_surplus = not is_member and bool(copy.task_id or copy.successor)
+        is_member = instance.index in self.members
+        is_surplus = not is_member and bool(instance.task_id or instance.successor)
         for indexes, belongs in (
             (self._watched, is_member),
-            (self.behind, is_member and self.is_behind(copy)),
+            (self.behind, is_member and self.is_behind(instance)),
             (self.surplus, is_surplus),
-            (self._serving, (is_member or is_surplus) and _serves(copy)),
+            (self._serving, (is_member or is_surplus) and _serves(instance)),
         ):
             if belongs:
-                indexes.add(copy.index)
+                indexes.add(instance.index)
             else:
-                indexes.discard(copy.index)
+                indexes.discard(instance.index)
 
-        self.uncounted.add(copy.index)
-        if copy.index in self.behind:
-            self._first_behind = min(self._first_behind, copy.index)
+        self.uncounted.add(instance.index)
+        if instance.index in self.behind:
+            self._first_behind = min(self._first_behind, instance.index)
 
     def outdated(self) -> Iterator[Copy]:
         """The slots in `behind`, in order. Taking the first few does not cost more if there are many."""
         while self.behind and self._first_behind not in self.behind:
             self._first_behind += 1
 
-        indexes = (index for index in range(self._first_behind, len(self.copies)) if index in self.behind)
-        return (self.copies[index] for index in islice(indexes, len(self.behind)))
+        indexes = (index for index in range(self._first_behind, len(self.instances)) if index in self.behind)
+        return (self.instances[index] for index in islice(indexes, len(self.behind)))
 
     def watched(self) -> list[Copy]:
         """The wanted slots that may need attention. Each of the others has a healthy task and no successor."""
-        return [self.copies[index] for index in sorted(self._watched)]
+        return [self.instances[index] for index in sorted(self._watched)]
 
     def _unwatch_settled(self, now_us: int) -> None:
         self._watched = {
-            copy.index
-            for copy in self.watched()
-            if copy.successor is not None or not self._works(copy, now_us) or self.failures(copy, now_us)
+            instance.index
+            for instance in self.watched()
+            if instance.successor is not None or not self._works(instance, now_us) or self.failures(instance, now_us)
         }
 
     @property
@@ -410,288 +410,288 @@ class ServiceCopies:
 
     def slots(self) -> list[Copy]:
         """The slots that should have a task."""
-        return [self.copies[index] for index in sorted(self.members)]
+        return [self.instances[index] for index in sorted(self.members)]
 
-    def version_for(self, copy: Copy) -> Version:
+    def version_for(self, instance: Copy) -> Version:
         """The version to launch in an empty slot: the one that last ran there, so that an unproven version cannot
         reduce capacity. If its spec is no longer known, the last version that ran successfully."""
-        if copy.version == self.wanted.number or self.former is None:
+        if instance.version == self.wanted.number or self.former is None:
             return self.wanted
         return self.former
 
-    def earned_size(self, copy: Copy) -> Resources:
+    def earned_size(self, instance: Copy) -> Resources:
         """The scalars that the slot may keep: no more than it has had, nor than its next task or a rollback needs."""
-        needed = self.version_for(copy).resources
+        needed = self.version_for(instance).resources
         if self.former is not None and not self.is_proven:
             needed += self.former.resources.without(needed)
-        return needed.without(needed.without(copy.size)) if copy.size else needed
+        return needed.without(needed.without(instance.size)) if instance.size else needed
 
-    def kept_for_rollback(self, copy: Copy) -> Resources:
+    def kept_for_rollback(self, instance: Copy) -> Resources:
         """The scalars that the slot has had before its last task, and keeps while that task's version may fail."""
-        if copy.size == copy.last_size:
+        if instance.size == instance.last_size:
             return Resources()
-        return self.earned_size(copy).without(copy.last_size)
+        return self.earned_size(instance).without(instance.last_size)
 
-    def growth_of(self, copy: Copy) -> Growth | None:
+    def growth_of(self, instance: Copy) -> Growth | None:
         """The slot's `growth`, while an update still needs that room."""
-        growth = copy.growth
-        if growth is None or growth.version != self.version or self.trial.stopped or copy.index not in self.behind:
+        growth = instance.growth
+        if growth is None or growth.version != self.version or self.trial.stopped or instance.index not in self.behind:
             return None
-        return growth if copy.agent_id in ("", growth.agent_id) else None
+        return growth if instance.agent_id in ("", growth.agent_id) else None
 
-    def set_growth(self, copy: Copy, growth: Growth) -> None:
+    def set_growth(self, instance: Copy, growth: Growth) -> None:
         """Keep room that was offered for the slot's next task."""
-        copy.growth = growth
-        self._persist(copy)
+        instance.growth = growth
+        self._persist(instance)
 
-    def is_behind(self, copy: Copy) -> bool:
+    def is_behind(self, instance: Copy) -> bool:
         """Whether the slot's task must be replaced, because of an update or a restart."""
-        if self.spec.every_host and copy.agent_id in self.closed_hosts:
+        if self.spec.every_host and instance.agent_id in self.closed_hosts:
             return False
-        if copy.task_id:
-            return copy.version != self.version or copy.is_stale or copy.edited_task == copy.task_id
-        return self.version_for(copy) is not self.wanted
+        if instance.task_id:
+            return instance.version != self.version or instance.is_stale or instance.edited_task == instance.task_id
+        return self.version_for(instance) is not self.wanted
 
     def is_healthy(self, running_since_us: int, now_us: int) -> bool:
         """Whether a task is healthy that its agent has reported as running since this time (0: not running)."""
         return bool(running_since_us) and now_us - running_since_us >= self.healthy_us
 
-    def _works(self, copy: Copy, now_us: int) -> bool:
-        return self.is_healthy(copy.running_since_us, now_us) and not copy.ending
+    def _works(self, instance: Copy, now_us: int) -> bool:
+        return self.is_healthy(instance.running_since_us, now_us) and not instance.ending
 
     def replaces_first(self) -> bool:
-        """Whether a copy's replacement starts before that copy stops."""
+        """Whether an instance's replacement starts before that instance stops."""
         return self.spec.update.order != STOP_FIRST
 
     @property
     def running(self) -> int:
-        """How many copies run now, ready or not."""
+        """How many instances run now, ready or not."""
         running = self.ready
         for task_id in self.unready:
-            copy = self.by_task.get(task_id)
-            if copy is not None and copy.task_id == task_id and not _serves(copy) and not copy.ending:
+            instance = self.by_task.get(task_id)
+            if instance is not None and instance.task_id == task_id and not _serves(instance) and not instance.ending:
                 running += 1
         return running
 
     @property
     def ready(self) -> int:
-        """How many copies run and pass their checks, and those of their sidecars."""
+        """How many instances run and pass their checks, and those of their sidecars."""
         return len(self._serving)
 
     # -- ending -----------------------------------------------------------------------------------------------------
 
-    def _kill_task(self, copy: Copy) -> None:
+    def _kill_task(self, instance: Copy) -> None:
         """Kill the slot's task. It keeps the slot until it has ended."""
-        if copy.task_id and not copy.ending:
-            copy.ending = True
-            self._persist(copy)
-            self._kills.append((copy.task_id, copy.agent_id))
+        if instance.task_id and not instance.ending:
+            instance.ending = True
+            self._persist(instance)
+            self._kills.append((instance.task_id, instance.agent_id))
 
-    def _remove_and_kill(self, copy: Copy, task_id: TaskId, agent_id: AgentId) -> None:
+    def _remove_and_kill(self, instance: Copy, task_id: TaskId, agent_id: AgentId) -> None:
         """Kill a task that has left its slot."""
         self.by_task.pop(task_id, None)
-        self.leaving[task_id] = copy
-        copy.leaving[task_id] = agent_id
-        self._persist(copy)
+        self.leaving[task_id] = instance
+        instance.leaving[task_id] = agent_id
+        self._persist(instance)
         self._kills.append((task_id, agent_id))
 
     def _may_serve(self, holder: Copy | Successor) -> bool:
         return bool(holder.running_since_us) or holder.task_id in self._recovering
 
-    def _keep_serving_successor(self, copy: Copy) -> None:
+    def _keep_serving_successor(self, instance: Copy) -> None:
         """Let a successor of an abandoned update take over, if it is all that serves in its slot."""
-        if copy.successor is not None and self._may_serve(copy.successor) and not is_ready(copy):
-            self._take_over(copy, copy.successor)
+        if instance.successor is not None and self._may_serve(instance.successor) and not is_ready(instance):
+            self._take_over(instance, instance.successor)
 
-    def _drop_successor(self, copy: Copy) -> None:
-        successor = copy.successor
+    def _drop_successor(self, instance: Copy) -> None:
+        successor = instance.successor
         if successor is None:
             return
 
-        copy.successor = None
-        self._persist(copy)
+        instance.successor = None
+        self._persist(instance)
         if not successor.task_id:
             return
 
-        if self.spec.at_most_one and not copy.task_id:
+        if self.spec.at_most_one and not instance.task_id:
             # The slot must stay taken until the task has ended, and is then refilled with its own version.
-            version = copy.version
-            self._take_over(copy, successor)
-            copy.version = version
-            copy.is_stale = True
-            self._kill_task(copy)
+            version = instance.version
+            self._take_over(instance, successor)
+            instance.version = version
+            instance.is_stale = True
+            self._kill_task(instance)
         else:
-            self._remove_and_kill(copy, successor.task_id, successor.agent_id)
+            self._remove_and_kill(instance, successor.task_id, successor.agent_id)
 
-    def _take_over(self, copy: Copy, successor: Successor) -> None:
+    def _take_over(self, instance: Copy, successor: Successor) -> None:
         """Make the successor the slot's task."""
-        if copy.task_id:
-            self._remove_and_kill(copy, copy.task_id, copy.agent_id)
-        copy.task_id = successor.task_id
-        copy.agent_id = successor.agent_id
-        copy.ports = successor.ports
-        copy.running_since_us = successor.running_since_us
-        copy.unready_parts = successor.unready_parts
-        copy.is_host_ephemeral = successor.is_host_ephemeral
-        copy.away = None
-        copy.failures = copy.not_before_us = 0
-        copy.lost_hosts = ()
-        copy.ending = False
-        copy.is_stale = False
-        copy.given_up = ""
-        copy.successor = None
-        copy.room = None
-        copy.version = self.version
-        self._persist(copy)
+        if instance.task_id:
+            self._remove_and_kill(instance, instance.task_id, instance.agent_id)
+        instance.task_id = successor.task_id
+        instance.agent_id = successor.agent_id
+        instance.ports = successor.ports
+        instance.running_since_us = successor.running_since_us
+        instance.unready_parts = successor.unready_parts
+        instance.is_host_ephemeral = successor.is_host_ephemeral
+        instance.away = None
+        instance.failures = instance.not_before_us = 0
+        instance.lost_hosts = ()
+        instance.ending = False
+        instance.is_stale = False
+        instance.given_up = ""
+        instance.successor = None
+        instance.room = None
+        instance.version = self.version
+        self._persist(instance)
 
     # -- launching --------------------------------------------------------------------------------------------------
 
     def empty_slots(self, now_us: int) -> list[Copy]:
         """Slots that may be filled now, first those that have had a task."""
         empty = [
-            copy
-            for copy in self.watched()
-            if not copy.task_id
-            and copy.not_before_us <= now_us
-            and not copy.given_up
-            and not (copy.successor is not None and copy.successor.is_alone)
+            instance
+            for instance in self.watched()
+            if not instance.task_id
+            and instance.not_before_us <= now_us
+            and not instance.given_up
+            and not (instance.successor is not None and instance.successor.is_alone)
         ]
-        return sorted(empty, key=lambda copy: copy.room is None)
+        return sorted(empty, key=lambda instance: instance.room is None)
 
-    def _launch(self, copy: Copy, version: Version, spot: Spot) -> Task:
+    def _launch(self, instance: Copy, version: Version, spot: Spot) -> Task:
         """Fill an empty slot."""
-        task = self._next_task(copy, version, spot)
-        copy.task_id = task.task_id
-        copy.agent_id = spot.agent_id
-        copy.ports = spot.ports
-        copy.version = version.number
-        copy.ending = False
-        copy.running_since_us = 0
-        copy.is_stale = False
-        copy.unready_parts = version.parts
-        self._persist(copy)
+        task = self._next_task(instance, version, spot)
+        instance.task_id = task.task_id
+        instance.agent_id = spot.agent_id
+        instance.ports = spot.ports
+        instance.version = version.number
+        instance.ending = False
+        instance.running_since_us = 0
+        instance.is_stale = False
+        instance.unready_parts = version.parts
+        self._persist(instance)
         return task
 
-    def _next_task(self, copy: Copy, version: Version, spot: Spot) -> Task:
-        earned = self.earned_size(copy) if copy.size else version.resources
-        copy.size = version.resources + earned.without(version.resources)
-        copy.last_size = version.resources
-        copy.growth = None
-        copy.generation += 1
+    def _next_task(self, instance: Copy, version: Version, spot: Spot) -> Task:
+        earned = self.earned_size(instance) if instance.size else version.resources
+        instance.size = version.resources + earned.without(version.resources)
+        instance.last_size = version.resources
+        instance.growth = None
+        instance.generation += 1
         self.launches += 1
-        task_id = self.last_task_id(copy)
-        self.by_task[task_id] = copy
-        return version.task(task_id, copy.index, spot.resources, spot.ports, self.launches)
+        task_id = self.last_task_id(instance)
+        self.by_task[task_id] = instance
+        return version.task(task_id, instance.index, spot.resources, spot.ports, self.launches)
 
-    def last_task_id(self, copy: Copy) -> TaskId:
+    def last_task_id(self, instance: Copy) -> TaskId:
         """The task that was last launched for this slot; empty if there was none."""
-        if not copy.generation:
+        if not instance.generation:
             return TaskId("")
-        return TaskId(f"{self.spec.name}.{copy.index}.{copy.generation}")
+        return TaskId(f"{self.spec.name}.{instance.index}.{instance.generation}")
 
     # -- status updates ---------------------------------------------------------------------------------------------
 
     def _on_returned(self, status: Status) -> None:
-        """If a lost agent is back with this task, stop blaming the task's copy for the loss."""
+        """If a lost agent is back with this task, stop blaming the task's instance for the loss."""
         if status.state in GONE_FOR_US:
             return
 
-        copy = self.lost.pop(status.task_id, None)
-        if copy is not None and status.agent_id in copy.lost_hosts:
-            copy.lost_hosts = without_host(copy.lost_hosts, status.agent_id)
-            copy.given_up = ""
-            self._persist(copy)
+        instance = self.lost.pop(status.task_id, None)
+        if instance is not None and status.agent_id in instance.lost_hosts:
+            instance.lost_hosts = without_host(instance.lost_hosts, status.agent_id)
+            instance.given_up = ""
+            self._persist(instance)
 
-    def failures(self, copy: Copy, now_us: int) -> int:
-        """The copy's consecutive failures; none count once it has run for a long time."""
-        if not copy.failures or _uptime_us(copy, now_us) > self.backoff_max_us:
+    def failures(self, instance: Copy, now_us: int) -> int:
+        """The instance's consecutive failures; none count once it has run for a long time."""
+        if not instance.failures or _uptime_us(instance, now_us) > self.backoff_max_us:
             return 0
-        return copy.failures
+        return instance.failures
 
     def backoff(self, failures: int) -> int:
         """The back-off after this many consecutive failures, in microseconds."""
         return Backoff(self.backoff_us, self.backoff_max_us, failures).wait
 
-    def _keep_room(self, copy: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
+    def _keep_room(self, instance: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
         """Give the slot the room of its task that has ended."""
         has_run = _has_run(status)
-        if copy.room is None and not has_run:
+        if instance.room is None and not has_run:
             return
 
-        room = copy.room or OwnRoom()
+        room = instance.room or OwnRoom()
         room.was_drained = holder.agent_id in self.draining or status.killed_by == DRAIN
         if room.was_drained or status.killed_by == PREEMPTION:
-            if room.agent_id == holder.agent_id:  # on another host, it is the room to which the copy is moving
+            if room.agent_id == holder.agent_id:  # on another host, it is the room to which the instance is moving
                 room.agent_id = AgentId("")
         else:
             room.agent_id = holder.agent_id
             room.ports = holder.ports
             room.ended_task = holder.task_id
 
-        is_failure = is_own_fault(status) and not (holder is copy and copy.ending)
+        is_failure = is_own_fault(status) and not (holder is instance and instance.ending)
         was_stable = 0 < holder.running_since_us < now_us - self.backoff_max_us
         if not is_failure:
             room.failing_since_us = 0
         elif was_stable or not room.failing_since_us:
             room.failing_since_us = now_us
         room.is_given_up = is_failure and now_us - room.failing_since_us >= MAX_FAILING_US
-        copy.room = room
+        instance.room = room
 
-    def _task_ended(self, copy: Copy, status: Status, now_us: int) -> None:
+    def _task_ended(self, instance: Copy, status: Status, now_us: int) -> None:
         """Empty the slot, and decide when it may be refilled."""
-        earlier_failures = self.failures(copy, now_us)
-        self._keep_room(copy, copy, status, now_us)
-        copy.failures = 0
-        copy.not_before_us = 0
-        if is_own_fault(status) and not copy.ending:
-            copy.not_before_us = now_us + self.backoff(earlier_failures)
-            copy.failures = earlier_failures + 1
-            copy.failed_task = copy.task_id
+        earlier_failures = self.failures(instance, now_us)
+        self._keep_room(instance, instance, status, now_us)
+        instance.failures = 0
+        instance.not_before_us = 0
+        if is_own_fault(status) and not instance.ending:
+            instance.not_before_us = now_us + self.backoff(earlier_failures)
+            instance.failures = earlier_failures + 1
+            instance.failed_task = instance.task_id
             if _has_run(status) and not is_host_lost(status):
-                self.crashes.add(Crash(now_us, copy.task_id, copy.version))
+                self.crashes.add(Crash(now_us, instance.task_id, instance.version))
                 self.changed["crashes"] = _encoder.encode(self.crashes)
         elif is_refused(status) or (status.state is TaskState.DROPPED and self.spec.volumes):
-            copy.not_before_us = now_us + self.backoff_us  # with a volume, it has only the agent that has dropped it
+            instance.not_before_us = now_us + self.backoff_us  # with a volume, it has only the agent that has dropped it
 
-        self._count_lost_host(copy, status, now_us)
-        if status.state is TaskState.UNREACHABLE and not copy.ending:
-            copy.away = Copy(copy.index, failures=earlier_failures)
-            move_task(copy, copy.away)
-        copy.task_id = TaskId("")
-        copy.agent_id = AgentId("")
-        copy.running_since_us = 0
-        copy.ending = False
-        copy.ports = ()
-        copy.is_stale = False
-        self._persist(copy)
+        self._count_lost_host(instance, status, now_us)
+        if status.state is TaskState.UNREACHABLE and not instance.ending:
+            instance.away = Copy(instance.index, failures=earlier_failures)
+            move_task(instance, instance.away)
+        instance.task_id = TaskId("")
+        instance.agent_id = AgentId("")
+        instance.running_since_us = 0
+        instance.ending = False
+        instance.ports = ()
+        instance.is_stale = False
+        self._persist(instance)
 
-    def _count_lost_host(self, copy: Copy, end: Status, now_us: int) -> None:
-        copy.lost_hosts = after_running(copy.lost_hosts, _uptime_us(copy, now_us))
+    def _count_lost_host(self, instance: Copy, end: Status, now_us: int) -> None:
+        instance.lost_hosts = after_running(instance.lost_hosts, _uptime_us(instance, now_us))
         if not is_host_lost(end):
-            if is_own_fault(end) or copy.ending:
-                copy.lost_hosts = ()
+            if is_own_fault(end) or instance.ending:
+                instance.lost_hosts = ()
             return
-        if copy.ending or end.killed_by == DRAIN:
+        if instance.ending or end.killed_by == DRAIN:
             return
 
-        copy.lost_hosts = with_host(copy.lost_hosts, copy.agent_id, self.spec.max_agent_losses)
+        instance.lost_hosts = with_host(instance.lost_hosts, instance.agent_id, self.spec.max_agent_losses)
         if end.state is TaskState.UNREACHABLE:
-            remember(self.lost, copy.task_id, copy)
-        if are_too_many(copy.lost_hosts, self.spec.max_agent_losses):
-            copy.given_up = give_up_text(f"copy {copy.index}", copy.lost_hosts)
+            remember(self.lost, instance.task_id, instance)
+        if are_too_many(instance.lost_hosts, self.spec.max_agent_losses):
+            instance.given_up = give_up_text(f"instance {instance.index}", instance.lost_hosts)
 
-    def set_volumes(self, copy: Copy, used: Iterable[str], lost: Iterable[str]) -> None:
+    def set_volumes(self, instance: Copy, used: Iterable[str], lost: Iterable[str]) -> None:
         """Change the slot's `used_volumes` and `lost_volumes`."""
         volumes = tuple(sorted(set(used))), tuple(sorted(lost))
-        if volumes != (copy.used_volumes, copy.lost_volumes):
-            copy.used_volumes, copy.lost_volumes = volumes
-            self._persist(copy)
+        if volumes != (instance.used_volumes, instance.lost_volumes):
+            instance.used_volumes, instance.lost_volumes = volumes
+            self._persist(instance)
 
     # -- persistence ------------------------------------------------------------------------------------------------
 
-    def _persist(self, copy: Copy) -> None:
-        self.changed[f"copy/{copy.index}"] = _encoder.encode(copy)
-        self._index_slot(copy)
+    def _persist(self, instance: Copy) -> None:
+        self.changed[f"copy/{instance.index}"] = _encoder.encode(instance)
+        self._index_slot(instance)
 
     def _persist_desired(self) -> None:
         desired = Desired(self.spec, self.version, self.removing, self.newest, self.is_proven, self.kept_instances)
@@ -713,4 +713,4 @@ class ServiceCopies:
 
     def launched(self) -> list[tuple[TaskId, AgentId]]:
         """The tasks believed to be alive, each with its agent."""
-        return [(task_id, holder_of(copy, task_id).agent_id) for task_id, copy in self.by_task.items()]
+        return [(task_id, holder_of(instance, task_id).agent_id) for task_id, instance in self.by_task.items()]

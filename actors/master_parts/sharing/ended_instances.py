@@ -1,7 +1,7 @@
-"""Keeps the room of a service's copy from the moment it ends (scheduling/kept_rooms.py).
+"""Keeps the room of a service's instance from the moment it ends (scheduling/kept_rooms.py).
 
-The service's scheduler decides which rooms are kept, and stores that in its log. But the master would offer a copy's
-resources to the queue before the scheduler has heard of the copy's end. So the master keeps the room of every ended
+The service's scheduler decides which rooms are kept, and stores that in its log. But the master would offer an instance's
+resources to the queue before the scheduler has heard of the instance's end. So the master keeps the room of every ended
 task of a service, until the scheduler has acknowledged that end and said what it wants.
 
 Nothing here is persisted. An agent reports every end that is not acknowledged, so a new leader keeps those rooms too,
@@ -44,7 +44,7 @@ class _Service(msgspec.Struct):
     moving: Sequence[KeptRoom] = ()
 
 
-class EndedCopies(TermPart):
+class EndedInstances(TermPart):
     """Has a timer only while a scheduler has not answered an end."""
 
     def __init__(self, tables: TermTables, offers: Offers) -> None:
@@ -53,7 +53,7 @@ class EndedCopies(TermPart):
         self._services: dict[FrameworkId, _Service] = {}
         self._has_ends = False
 
-    @on_event("copy_ended")
+    @on_event("instance_ended")
     def keep_room_of(self, task: TaskEntry) -> None:
         """Keep the room of a task that has just ended, unless the cluster itself has taken that room away."""
         has_done_its_part = is_sidecar(task.task_id) and task.state is TaskState.FINISHED
@@ -97,9 +97,9 @@ class EndedCopies(TermPart):
     @on_event("allocated")
     def _schedule_check(self, ctx: Context) -> None:
         if self._has_ends:
-            self.timers.arm(ctx, "ended-copies", CHECK_US)
+            self.timers.arm(ctx, "ended-instances", CHECK_US)
 
-    @timer("ended-copies")
+    @timer("ended-instances")
     def check(self, ctx: Context, _rest: str) -> None:
         """Give up the rooms about which their schedulers have said nothing in time."""
         for framework_id, service in list(self._services.items()):
@@ -128,7 +128,7 @@ def _has_expired(framework: FrameworkEntry, task: TaskEntry, end: _End) -> bool:
 
 
 def _is_heard(framework: FrameworkEntry, task: TaskEntry) -> bool:
-    """Whether the scheduler has acknowledged the end of the task's copy. A sidecar may end before its main task."""
+    """Whether the scheduler has acknowledged the end of the task's instance. A sidecar may end before its main task."""
     if framework.tasks.get(task.task_id) is task:
         return False
     return not is_sidecar(task.task_id) or _main_task_of(task) not in framework.tasks

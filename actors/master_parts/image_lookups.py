@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
-from mesos_actor.actors.master_parts.scheduling import Request
+from mesos_actor.actors.master_parts.scheduling import ResourceRequest
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.access import AGENT_USER
@@ -152,7 +152,7 @@ class ImageLookups(TermPart):
 
     def _suitable_agents(self, message: ResolveImage) -> Iterator[AgentId]:
         """Only a host that the task could run on gets its login."""
-        request = Request.of(Demand(message.role, ANY_TASK, 1, constraints=message.constraints))
+        request = ResourceRequest.of(Demand(message.role, ANY_TASK, 1, constraints=message.constraints))
         agents = (
             agent for agent in self.cluster.agents.values() if agent.image_types and agent.connected and agent.ready
         )

@@ -1,4 +1,4 @@
-"""Counts the requests that fail through the nginx of examples/shop, while things happen to the shop.
+"""Counts the HTTP requests that fail through the nginx of examples/shop, while things happen to the shop.
 
     python -m benchmarks.cluster.service_events
 
@@ -137,7 +137,7 @@ def main() -> None:
         time.sleep(MARGIN_S)
         stored = shop.request("GET")
     for event, counts in outcomes.items():
-        print(f"{event}: {counts.total() - counts['ok']} of {counts.total()} requests failed; {dict(counts)}")
+        print(f"{event}: {counts.total() - counts['ok']} of {counts.total()} HTTP requests failed; {dict(counts)}")
     print(f"in the database: {stored}")
     sys.exit(stored != f"shipped|{sum(map(Counter.total, outcomes.values()))}")
 

@@ -27,7 +27,7 @@ STATUS_TEXTS = {
 
 
 class CallError(PeerError):
-    """A refused request. `status` and `text` are the response's status and body; `text` defaults to Mesos' own."""
+    """A refused HTTP request. `status` and `text` are the response's status and body; `text` defaults to Mesos' own."""
 
     def __init__(self, status: int, text: str | None = None) -> None:
         self.status = status
@@ -47,7 +47,7 @@ MAX_LOGGED_CHARS = 1_000
 
 
 class Defect(CallError):
-    """A bug of ours has made a request fail (500). The cause is for the log, because it may describe other teams."""
+    """A bug of ours has made an HTTP request fail (500). The cause is for the log, because it may describe other teams."""
 
     def __init__(self) -> None:
         super().__init__(500, "This request has met a bug of mesos-actor; the server's log has it as `request_failed`")
@@ -92,7 +92,7 @@ def answer_data(ctx: Context, request: HttpRequest, data: bytes, kind: str = JSO
 
 
 class WrongMethod(CallError):
-    """The endpoint does not allow the request's method (405)."""
+    """The endpoint does not allow the HTTP request's method (405)."""
 
     def __init__(self, method: str, *allowed: str) -> None:
         names = ", ".join(f"'{name}'" for name in allowed)

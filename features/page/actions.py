@@ -37,7 +37,7 @@ _Text = Annotated[str, msgspec.Meta(max_length=MAX_ID_CHARS)]
 
 
 class Action(msgspec.Struct, forbid_unknown_fields=True):
-    """The body of a request."""
+    """The body of an HTTP request."""
 
     do: Literal[
         "kill", "cancel", "teardown", "scale", "restart", "retry", "rollback", "remove",

@@ -19,7 +19,7 @@ from mesos_actor.protocol.senders import Sender
 
 
 class PageServer(FeedActor):
-    """Spawn it as `gateway`, in a process with the ports `reports` and `http`. The latter must give the user's requests
+    """Spawn it as `gateway`, in a process with the ports `reports` and `http`. The latter must give the user's HTTP requests
     a principal that sees everything: the leader and the agents filter and authorize by the process's key."""
 
     def __init__(self, masters: Sequence[Address], files: Mapping[str, bytes], read_only: bool = False) -> None:

@@ -2,7 +2,7 @@
 
 The header `Page-Link` has the link's secret, and `Page-Session` a secret that the browser has made. The browser then
 sends the latter as a bearer token. There is no cookie, since a cookie would also go to the tasks on the host's other
-ports, and with requests that other sites cause.
+ports, and with HTTP requests that other sites cause.
 """
 
 from __future__ import annotations

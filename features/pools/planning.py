@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import Constraint, Operator
 from mesos_actor.actors.master_parts.inspection.demand import QuotaRoom, Unmet
-from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Load, Peers, Request, Room, Window, fit
+from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Load, Peers, ResourceRequest, Room, Window, fit
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.hosts import POOL_ATTRIBUTE, Pool
 from mesos_actor.protocol.messages.values import AgentInfo, Demand
@@ -45,7 +45,7 @@ class PlannedHost(msgspec.Struct, eq=False):
     """The ports outside its resources that are taken."""
     start_after_ms: int = 0
     """Of a new one: how long work must have waited for it."""
-    planned: list[tuple[Request, Load]] = []
+    planned: list[tuple[ResourceRequest, Load]] = []
     """What the plan has put there."""
 
     @property
@@ -56,7 +56,7 @@ class PlannedHost(msgspec.Struct, eq=False):
     def spec(self) -> HostSpec:
         return HostSpec.of(AgentId(self.agent_id or self.info.hostname), self.info)
 
-    def count_fitting(self, request: Request, peers: Peers | None = None) -> int:
+    def count_fitting(self, request: ResourceRequest, peers: Peers | None = None) -> int:
         """How many of the tasks it could take now."""
         if self._would_waste_gpus(request):
             return 0
@@ -65,7 +65,7 @@ class PlannedHost(msgspec.Struct, eq=False):
         windows = () if self.left_ms is None else (Window(self.left_ms * 1_000, is_host_end=True),)
         return fit(request, spec, self._room(request, spec), peers, windows).count
 
-    def _room(self, request: Request, spec: HostSpec) -> Room:
+    def _room(self, request: ResourceRequest, spec: HostSpec) -> Room:
         """Each request counts its own kinds of scalars, so those are kept by name."""
         usable = self.info.resources.for_role(request.demand.role)
         free = tuple(min(self.free[name], usable.scalar(name)) for name in request.kinds.index)
@@ -75,13 +75,13 @@ class PlannedHost(msgspec.Struct, eq=False):
             room -= replace(load, vector=request.kinds.zero)
         return room
 
-    def _would_waste_gpus(self, request: Request) -> bool:
+    def _would_waste_gpus(self, request: ResourceRequest) -> bool:
         """GPUs cost too much to be rented for their cpus."""
         if not self.is_coming or not self.info.resources.scalar("gpus") or request.demand.shape.scalar("gpus"):
             return False
         return Constraint(POOL_ATTRIBUTE, Operator.EQUALS, self.pool) not in request.conditions
 
-    def add_tasks(self, request: Request, count: int) -> None:
+    def add_tasks(self, request: ResourceRequest, count: int) -> None:
         """Deduct so many tasks."""
         spec = self.spec
         load = request.load_on(spec, self._room(request, spec), count)
@@ -110,7 +110,7 @@ class PoolSupply(msgspec.Struct, eq=False):
 
     def serves(self, demand: Demand) -> bool:
         """Whether such a task is a reason to start a host."""
-        return self.empty.count_fitting(Request.of(demand)) > 0
+        return self.empty.count_fitting(ResourceRequest.of(demand)) > 0
 
 
 class _Part(NamedTuple):
@@ -185,7 +185,7 @@ class CapacityPlan:
         del self._rooms[known:]
 
     def _place_tasks(self, demand: Demand, peers: Peers | None, sources: Sequence[PoolSupply]) -> list[_Part]:
-        packing = _Packing(Request.of(demand), peers)
+        packing = _Packing(ResourceRequest.of(demand), peers)
         usable = {"", *(source.pool.name for source in sources)}
         for room in self._candidates(packing.request):
             if not packing.left:
@@ -204,7 +204,7 @@ class CapacityPlan:
 
         return packing.parts
 
-    def _candidates(self, request: Request) -> Iterator[PlannedHost]:
+    def _candidates(self, request: ResourceRequest) -> Iterator[PlannedHost]:
         demand = request.demand
         if demand.gang:
             yield from (*self._busy, *self._rooms)
@@ -222,7 +222,7 @@ class CapacityPlan:
 class _Packing:
     """The tasks of one demand, as they are put on hosts."""
 
-    def __init__(self, request: Request, peers: Peers | None) -> None:
+    def __init__(self, request: ResourceRequest, peers: Peers | None) -> None:
         self.request = request
         self.left = request.demand.count
         self.parts: list[_Part] = []

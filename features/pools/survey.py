@@ -9,7 +9,7 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.master_parts.inspection.demand import Unmet
 from mesos_actor.actors.master_parts.inspection.queries import View
 from mesos_actor.actors.master_parts.problems.obstacles import AnyAgent
-from mesos_actor.actors.master_parts.scheduling import Peers, Request
+from mesos_actor.actors.master_parts.scheduling import Peers, ResourceRequest
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.features.pools.planning import PlannedHost
@@ -67,7 +67,7 @@ def count_peers(view: View, work: Unmet) -> list[Peers | None]:
     """Return, for each of the work's demands, where the running tasks are that its relations count."""
     state = view.scheduling.state
     job = state.frameworks[work.framework_id].jobs[work.demands[0].role]
-    return [state.count_peers(job, Request.of(demand)) if demand.constraints else None for demand in work.demands]
+    return [state.count_peers(job, ResourceRequest.of(demand)) if demand.constraints else None for demand in work.demands]
 
 
 def find_host_services(cluster: ClusterState) -> list[Demand]:
@@ -92,7 +92,7 @@ def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> PlannedHost
         room.left_ms = pool.lifetime_ms - overhead_ms
 
     for copy in host_services:
-        request = Request.of(copy, is_on_every_host=True)
+        request = ResourceRequest.of(copy, is_on_every_host=True)
         if room.count_fitting(request):
             room.add_tasks(request, 1)
 

@@ -1,4 +1,4 @@
-"""The isolator that gives each container a cgroup, applies its requests and limits, and reports its usage.
+"""The isolator that gives each container a cgroup, applies its resource requests and limits, and reports its usage.
 
 The cgroup is created with its limits before the launch, and the launcher's child joins it before exec. It remains until
 the agent acknowledges the exit, so the cause of a kill can still be read, even after an agent restart. Kernel events

@@ -1,4 +1,4 @@
-"""Converts launches to Docker Engine requests, and engine states to exit messages. Pure.
+"""Converts launches to Docker Engine HTTP requests, and engine states to exit messages. Pure.
 
 Requests and limits are converted too. CPU requests become shares, as in Mesos. Memory becomes a limit with no extra
 swap. Limits that the engine cannot enforce are rejected, never ignored. Disk is accepted because it is a request, but

@@ -44,7 +44,7 @@ class HttpRequest(Message, frozen=True):
 
 
 class HttpBody(Message, frozen=True):
-    """The next part of a streamed request body."""
+    """The next part of a streamed HTTP request body."""
 
     exchange: int
     data: bytes
@@ -58,7 +58,7 @@ class HttpGone(Message, frozen=True):
 
 
 class HttpResponse(Message, frozen=True):
-    """The response to a request. With `more` it is streamed, and HttpChunks follow."""
+    """The response to an HTTP request. With `more` it is streamed, and HttpChunks follow."""
 
     exchange: int
     status: int
@@ -172,7 +172,7 @@ class AbortResponse(Message, frozen=True):
 
 
 class ResumeBody(Message, frozen=True):
-    """Asks for more of a streamed request body. The agent's server stops reading after each HttpBody."""
+    """Asks for more of a streamed HTTP request body. The agent's server stops reading after each HttpBody."""
 
     exchange: int
 

@@ -10,10 +10,10 @@ from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSecti
 from mesos_actor.simulation.judge.needs import host_of_mounts, host_of_volume, may_be_refused, may_lack_needs
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Process
-from mesos_actor.simulation.judge.room import Request
+from mesos_actor.simulation.judge.room import ResourceRequest
 
 
-def sure_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> list[Request]:
+def sure_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> list[ResourceRequest]:
     """What the job certainly waited for all the time in between, and was free to start."""
     if not (facts.is_wanted(job, from_s) and facts.is_wanted(job, to_s)) or facts.may_be_orphan(job, to_s):
         return []
@@ -29,11 +29,11 @@ def sure_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> li
     return list(_sure_of_service(facts, job, file, from_s, to_s))
 
 
-def possible_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> list[Request]:
+def possible_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> list[ResourceRequest]:
     """What the job may have waited for at some time in between."""
     if job.submitted_s > to_s or job.ended_s < from_s:
         return []
-    requests: list[Request] = []
+    requests: list[ResourceRequest] = []
     for file in facts.files(job, from_s, to_s):
         if isinstance(file, ServiceFile):
             requests += _possible_of_service(facts, job, file, from_s, to_s)
@@ -43,9 +43,9 @@ def possible_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -
     return requests
 
 
-def _request_of(job: JobTrace, file: BatchFile, group: TaskSection) -> Request:
+def _request_of(job: JobTrace, file: BatchFile, group: TaskSection) -> ResourceRequest:
     workers = [service for service in file.service if service.fewest]
-    return Request(job, group, len(group.chosen) if group.gang else 1, workers)
+    return ResourceRequest(job, group, len(group.chosen) if group.gang else 1, workers)
 
 
 def _stays(facts: Facts, process: Process, from_s: float, to_s: float) -> bool:
@@ -129,7 +129,7 @@ def _has_lost_a_peer(rank: Process, peers: list[Process]) -> bool:
     return any(rank.start_s < peer.signalled_s < rank.works_until_s for peer in taken)
 
 
-def _sure_of_batch(facts: Facts, job: JobTrace, file: BatchFile, from_s: float, to_s: float) -> Iterator[Request]:
+def _sure_of_batch(facts: Facts, job: JobTrace, file: BatchFile, from_s: float, to_s: float) -> Iterator[ResourceRequest]:
     if file.hold or file.start_at - facts.record.epoch_s > from_s or job.ordered_s("cancel-task") <= to_s:
         return
     if facts.may_be_held(job, from_s, to_s):
@@ -200,7 +200,7 @@ def _may_wait(facts: Facts, job: JobTrace, group: TaskSection, from_s: float, to
 # -- services ---------------------------------------------------------------------------------------------------------
 
 
-def _sure_of_service(facts: Facts, job: JobTrace, file: ServiceFile, from_s: float, to_s: float) -> Iterator[Request]:
+def _sure_of_service(facts: Facts, job: JobTrace, file: ServiceFile, from_s: float, to_s: float) -> Iterator[ResourceRequest]:
     # After a rollback, which version runs is the cluster's choice.
     shapes = [version.file for version in job.versions if isinstance(version.file, ServiceFile)]
     is_alike = all(is_placed_alike(version, file) for version in shapes)
@@ -215,9 +215,9 @@ def _sure_of_service(facts: Facts, job: JobTrace, file: ServiceFile, from_s: flo
         yield from _sure_of_volume_user(facts, job, file, running, from_s)
     elif file.every_host:
         served = {process.host for process in running}
-        yield from (Request(job, file, host=host) for host in facts.hosts if host not in served)
+        yield from (ResourceRequest(job, file, host=host) for host in facts.hosts if host not in served)
     elif len(running) < file.fewest and _has_its_driver(facts, file, from_s, to_s):
-        yield Request(job, file)
+        yield ResourceRequest(job, file)
 
 
 def is_placed_alike(file: ServiceFile, other: ServiceFile) -> bool:
@@ -228,22 +228,22 @@ def is_placed_alike(file: ServiceFile, other: ServiceFile) -> bool:
 
 def _sure_of_volume_user(
     facts: Facts, job: JobTrace, file: ServiceFile, running: list[Process], time_s: float
-) -> Iterator[Request]:
+) -> Iterator[ResourceRequest]:
     """A copy runs where its volumes are, by Exemption.AWAITS_VOLUME."""
     if file.every_host or len(running) >= file.fewest or (file.volume and file.mounts):
         return
     if file.mounts:
         if host := host_of_mounts(facts, job, file, time_s):
-            yield Request(job, file, host=host)
+            yield ResourceRequest(job, file, host=host)
         return
 
     for index in sorted(set(range(file.fewest)) - {copy.index for copy in running}):
         earlier = (copy for copy in facts.attempts.get(Instance(job, "", index), ()) if copy.start_s <= time_s)
         volume = next((volume for copy in earlier for volume in copy.volumes), "")
         if not volume:
-            yield Request(job, file, is_host_unknown=True)
+            yield ResourceRequest(job, file, is_host_unknown=True)
         elif host := host_of_volume(facts, volume, time_s):
-            yield Request(job, file, host=host)
+            yield ResourceRequest(job, file, host=host)
 
 
 def _has_its_driver(facts: Facts, file: ServiceFile, from_s: float, to_s: float) -> bool:
@@ -256,7 +256,7 @@ def _has_its_driver(facts: Facts, file: ServiceFile, from_s: float, to_s: float)
 
 def _possible_of_service(
     facts: Facts, job: JobTrace, file: ServiceFile, from_s: float, to_s: float
-) -> Iterator[Request]:
+) -> Iterator[ResourceRequest]:
     staying = [process for process in facts.of_job[job] if _stays(facts, process, from_s, to_s)]
     replaced_s = max((order.sent_s for order in (*job.versions[1:], *job.orders) if order.sent_s <= to_s), default=0)
     needs_replacement = any(
@@ -266,6 +266,6 @@ def _possible_of_service(
     needs_replacement |= any(facts.hosts[process.host].is_ephemeral for process in staying)
     if file.every_host:
         served = set() if needs_replacement else {process.host for process in staying}
-        yield from (Request(job, file, host=host) for host in facts.hosts if host not in served)
+        yield from (ResourceRequest(job, file, host=host) for host in facts.hosts if host not in served)
     elif len(staying) < file.most or needs_replacement:
-        yield Request(job, file)
+        yield ResourceRequest(job, file)

@@ -18,7 +18,7 @@ from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSecti
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.readiness import could_take_over, was_serving
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process, TroubleKind
-from mesos_actor.simulation.judge.room import LEAVING_S, Request, Vacancies
+from mesos_actor.simulation.judge.room import LEAVING_S, ResourceRequest, Vacancies
 from mesos_actor.simulation.judge.sweeps import excuse_of_stop
 from mesos_actor.simulation.judge.waiting import may_be_planned_on
 
@@ -376,7 +376,7 @@ def _cause_of_preemption(facts: Facts, job: JobTrace, process: Process) -> Exemp
     return next((right for _, right in _claimants(facts, job, process)), None)
 
 
-def _claimants(facts: Facts, job: JobTrace, victim: Process) -> Iterator[tuple[Request, Exemption]]:
+def _claimants(facts: Facts, job: JobTrace, victim: Process) -> Iterator[tuple[ResourceRequest, Exemption]]:
     """Yield the waiting requests that have a right to the victim's room."""
     time_s = min(victim.ordered_s, victim.signalled_s)
     from_s = facts.decided_after_s(time_s)
@@ -554,14 +554,14 @@ def _why_room_came_back(
     return None
 
 
-def _has_gone_on(facts: Facts, request: Request, from_s: float, to_s: float) -> bool:
+def _has_gone_on(facts: Facts, request: ResourceRequest, from_s: float, to_s: float) -> bool:
     """Whether the job has started a task, or has stopped wanting one."""
     if any(from_s <= process.start_s <= to_s for process in facts.of_job[request.job]):
         return True
     return not facts.is_wanted(request.job, to_s) or _excuse_for_no_start(facts, request, from_s) is not None
 
 
-def _excuse_for_no_start(facts: Facts, request: Request, time_s: float) -> Exemption | None:
+def _excuse_for_no_start(facts: Facts, request: ResourceRequest, time_s: float) -> Exemption | None:
     """A task that has its room, and waits there for the address of a service that is down, is not in the ledger."""
     for name in request.shape.awaited_services:
         copies = (copy for job, _ in facts.services if job.name == name for copy in facts.of_job[job])
@@ -570,7 +570,7 @@ def _excuse_for_no_start(facts: Facts, request: Request, time_s: float) -> Exemp
     return Exemption.LAUNCH_IS_REFUSED if _is_first_refusal(facts, request, time_s) else None
 
 
-def _is_first_refusal(facts: Facts, request: Request, time_s: float) -> bool:
+def _is_first_refusal(facts: Facts, request: ResourceRequest, time_s: float) -> bool:
     """Whether a team's member may not launch the task, and no earlier preemption must have taught that to its job."""
     if not (facts.record.has_teams and request.shape.has_tiny_helper):
         return False

@@ -30,7 +30,7 @@ MAX_TASKS = 1_000
 """More tasks of one shape on one host make no difference to any promise."""
 
 
-class Request(NamedTuple):
+class ResourceRequest(NamedTuple):
     """What a job needs in order to go on: `count` tasks of one shape at once."""
 
     job: JobTrace
@@ -99,11 +99,11 @@ class Vacancies:
         """The same processes, and these hosts in place of the present ones."""
         return Vacancies(self.facts, hosts, self.processes, self.time_s)
 
-    def fits(self, request: Request) -> bool:
+    def fits(self, request: ResourceRequest) -> bool:
         """Whether the request has room on the hosts and in the quotas."""
         return self.has_space(request) and self.quota_obstacle(request) is None
 
-    def has_space(self, request: Request) -> bool:
+    def has_space(self, request: ResourceRequest) -> bool:
         """Whether the request has room on the hosts. A driver's workers must fit wherever the driver goes."""
         counts = self._count_on_hosts(request)
         if self._count_within_distances(request, counts) < request.count:
@@ -118,11 +118,11 @@ class Vacancies:
             return False
         return all(self._fits_beside_driver(request, workers, host) for host in counts)
 
-    def hosts_for(self, request: Request) -> list[Host]:
+    def hosts_for(self, request: ResourceRequest) -> list[Host]:
         """The hosts that have room for one of the request's tasks."""
         return list(self._count_on_hosts(request))
 
-    def _fits_wherever_its_volume_is(self, request: Request) -> bool:
+    def _fits_wherever_its_volume_is(self, request: ResourceRequest) -> bool:
         facts = self.facts
         files = (file for job, _ in facts.services for file in facts.service_files(job, 0, self.time_s))
         disk = request.shape.amounts["disk"] + sum(file.volume_disk * file.most for file in files)
@@ -133,14 +133,14 @@ class Vacancies:
                 return False
         return bool(lasting) and not any("disk" in quota.limits for quota in facts.quotas(0, self.time_s))
 
-    def _fits_beside_driver(self, request: Request, workers: ServiceFile, host: Host) -> bool:
+    def _fits_beside_driver(self, request: ResourceRequest, workers: ServiceFile, host: Host) -> bool:
         driver = Process(
             job_id="", task_id="", index=0, host=host.name, command=(), amounts=request.shape.amounts, start_s=0
         )
         rest = Vacancies(self.facts, self.hosts, [*self.processes, driver], self.time_s)
-        return rest.has_space(Request(request.job, workers, workers.fewest))
+        return rest.has_space(ResourceRequest(request.job, workers, workers.fewest))
 
-    def _count_on_hosts(self, request: Request) -> dict[Host, int]:
+    def _count_on_hosts(self, request: ResourceRequest) -> dict[Host, int]:
         shape = request.shape
         counts = {}
         for host in self.hosts:
@@ -154,7 +154,7 @@ class Vacancies:
                 counts[host] = count
         return counts
 
-    def _suits(self, request: Request, host: Host) -> bool:
+    def _suits(self, request: ResourceRequest, host: Host) -> bool:
         shape = request.shape
         if request.host not in ("", host.name) or not shape.suits(host.attributes):
             return False
@@ -162,7 +162,7 @@ class Vacancies:
             return False
         return obstacle_on(self.facts, request, host, self.time_s) is None
 
-    def _count_within_distances(self, request: Request, counts: dict[Host, int]) -> int:
+    def _count_within_distances(self, request: ResourceRequest, counts: dict[Host, int]) -> int:
         distances = request.shape.distances
         if not distances:
             return sum(counts.values())
@@ -221,7 +221,7 @@ class Vacancies:
                 return Exemption.GOES_BEFORE_REPLACEMENTS
         return None
 
-    def cost_of(self, request: Request) -> Counter[str]:
+    def cost_of(self, request: ResourceRequest) -> Counter[str]:
         """What the request would hold at most."""
         each = Counter(request.shape.amounts)
         for host in self.hosts if request.is_exclusive else ():
@@ -231,7 +231,7 @@ class Vacancies:
             cost.update({name: amount * workers.fewest for name, amount in workers.amounts.items()})
         return cost
 
-    def quota_obstacle(self, request: Request) -> Exemption | None:
+    def quota_obstacle(self, request: ResourceRequest) -> Exemption | None:
         """Why quotas keep the request waiting, if they do."""
         quotas = self.facts.quotas(self.time_s - JOINING_S, self.time_s)
         if not quotas:
@@ -331,7 +331,7 @@ def _may_be_set_aside(facts: Facts, host: Host, from_s: float, to_s: float) -> b
     return from_s <= max(ends_s) + facts.record.quarantine_s * (1 << doublings) + RECOVERY_S
 
 
-def obstacle_on(facts: Facts, request: Request, host: Host, time_s: float) -> Exemption | None:
+def obstacle_on(facts: Facts, request: ResourceRequest, host: Host, time_s: float) -> Exemption | None:
     """Why an open host with room does not take this request."""
     started = [process for process in facts.of_job[request.job] if process.start_s <= time_s]
     ended_here = (process for process in started if process.host == host.name and process.end_s <= time_s)

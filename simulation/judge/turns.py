@@ -9,7 +9,7 @@ from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, Fac
 from mesos_actor.simulation.judge.files import BatchFile, TaskSection, seconds
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, Host, JobTrace, Process
-from mesos_actor.simulation.judge.room import JOINING_S, Request, Vacancies, closure_of
+from mesos_actor.simulation.judge.room import JOINING_S, ResourceRequest, Vacancies, closure_of
 
 MAX_CHECKED = 20
 """Starts of one job that are checked. Each check reads the whole ledger."""
@@ -109,7 +109,7 @@ def _is_optional(facts: Facts, host: Host, from_s: float, to_s: float) -> bool:
     return is_new or closure_of(facts, host, from_s, to_s) in (Exemption.FAILING_HOST, Exemption.RESERVED)
 
 
-def _delayed_start_s(room: Vacancies, request: Request, process: Process) -> float:
+def _delayed_start_s(room: Vacancies, request: ResourceRequest, process: Process) -> float:
     """The planned start of the request, if the process delays that start; otherwise NEVER."""
     facts = room.facts
     ends_s = {other: _latest_end_s(facts, other, room.time_s) for other in room.processes}
@@ -125,7 +125,7 @@ def _delayed_start_s(room: Vacancies, request: Request, process: Process) -> flo
     return start_s if _planned_start_s(room, request, ends_s) > start_s + SLIP_S else NEVER
 
 
-def _planned_start_s(room: Vacancies, request: Request, ends_s: dict[Process, float]) -> float:
+def _planned_start_s(room: Vacancies, request: ResourceRequest, ends_s: dict[Process, float]) -> float:
     """The earliest time at which these ends of the running tasks make room for the request."""
     for time_s in sorted({room.time_s, *ends_s.values()} - {NEVER}):
         if room.without(process for process, end_s in ends_s.items() if end_s <= time_s).fits(request):

@@ -13,7 +13,7 @@ from mesos_actor.simulation.judge.needs import host_of_mounts, may_lack_needs
 from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.readiness import is_ready_throughout
 from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Version
-from mesos_actor.simulation.judge.room import Request, Vacancies
+from mesos_actor.simulation.judge.room import ResourceRequest, Vacancies
 
 SETTLED_S = 180
 """An update is judged only if the one before it has had this long."""
@@ -50,7 +50,7 @@ def _check_beginning(facts: Facts, job: JobTrace, version: Version) -> Iterator[
     if any(start_s <= to_s for start_s in starts_s):
         return
 
-    request = Request(job, file, host=host_of_mounts(facts, job, file, to_s))
+    request = ResourceRequest(job, file, host=host_of_mounts(facts, job, file, to_s))
     text = f"the update of {job.name} at {version.sent_s:.0f} s started no copy"
     others = (
         process for process in facts.record.processes if from_s + IN_FLIGHT_S < process.start_s < to_s - IN_FLIGHT_S
@@ -98,7 +98,7 @@ def _check_progress(facts: Facts, job: JobTrace, previous: Version, version: Ver
         return  # it counts as down, and `check_waiting` judges its replacement
 
     room = Vacancies.during(facts, from_s, to_s).beside_kept_rooms(job, from_s)
-    has_room = file.stops_first or (not facts.record.has_other_frameworks and room.fits(Request(job, file)))
+    has_room = file.stops_first or (not facts.record.has_other_frameworks and room.fits(ResourceRequest(job, file)))
     if has_room and len(new) < len(present):
         text = f"the update of {job.name} stands still after {len(new)} of {file.instances} instances"
         yield Breach(Promise.UPDATES_ARRIVE, to_s, text)

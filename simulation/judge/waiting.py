@@ -14,7 +14,7 @@ from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSecti
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, Amounts, Host, JobTrace, Process, Rental, TroubleKind, in_force
-from mesos_actor.simulation.judge.room import JOINING_S, TAKEN_AWAY, Request, Vacancies, right_to_room
+from mesos_actor.simulation.judge.room import JOINING_S, TAKEN_AWAY, ResourceRequest, Vacancies, right_to_room
 
 OF_LOST_HOSTS = ("agent-disconnected", "agent-unreachable")
 """The kinds of problem by which `status` tells of a lost host."""
@@ -33,7 +33,7 @@ class Debt(NamedTuple):
 
 
 class _Plan(NamedTuple):
-    """A request for which room may be kept."""
+    """A resource request for which room may be kept."""
 
     job: JobTrace
     group: str
@@ -61,7 +61,7 @@ def check_waiting(facts: Facts) -> Iterator[Breach]:
     yield from breaches.values()
 
 
-def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, Debt]]:
+def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[ResourceRequest, Debt]]:
     if facts.record.has_other_frameworks or not facts.calm.for_starts.holds(from_s, to_s):
         return
     jobs = (job for job in facts.record.jobs if not _has_started(facts, job, from_s, to_s))
@@ -126,14 +126,14 @@ def may_be_planned_on(facts: Facts, host: str, time_s: float, besides: set[JobTr
     return any(plan.job not in besides and facts.hosts[host] in plan.hosts for plan in plans)
 
 
-def _excuse_by_plans(room: Vacancies, request: Request, plans: list[_Plan]) -> Exemption | None:
+def _excuse_by_plans(room: Vacancies, request: ResourceRequest, plans: list[_Plan]) -> Exemption | None:
     """Whether the request fits only on hosts whose room may be kept for others."""
     kept = {host for plan in plans for host in plan.hosts}
     rest = room.with_hosts([host for host in room.hosts if host not in kept])
     return Exemption.PLANNED_START if plans and not rest.fits(request) else None
 
 
-def excuse_of(room: Vacancies, request: Request) -> Exemption | None:
+def excuse_of(room: Vacancies, request: ResourceRequest) -> Exemption | None:
     """Why a service need not replace a copy, wherever there is room."""
     file = request.shape
     if not isinstance(file, ServiceFile):
@@ -150,7 +150,7 @@ def excuse_of(room: Vacancies, request: Request) -> Exemption | None:
     return None
 
 
-def _backoff_s(facts: Facts, request: Request, time_s: float) -> float:
+def _backoff_s(facts: Facts, request: ResourceRequest, time_s: float) -> float:
     """The longest that a service may wait by its own wish."""
     file = request.shape
     if not isinstance(file, ServiceFile):
@@ -172,7 +172,7 @@ def _backoff_s(facts: Facts, request: Request, time_s: float) -> float:
     return min(longest_s, seconds(file.backoff) * 2.0 ** min(failures.total(), 30))
 
 
-def _debt_of_copy(room: Vacancies, request: Request) -> Debt | None:
+def _debt_of_copy(room: Vacancies, request: ResourceRequest) -> Debt | None:
     """A copy that has run is owed its place on its host, as long as that host is there."""
     facts = room.facts
     file = request.shape
@@ -208,7 +208,7 @@ def _debt_of_copy(room: Vacancies, request: Request) -> Debt | None:
     return Debt(Promise.SERVICES_STAY_UP, why, patience_s)
 
 
-def _debt_of_start(room: Vacancies, request: Request, plans: list[_Plan]) -> Debt | None:
+def _debt_of_start(room: Vacancies, request: ResourceRequest, plans: list[_Plan]) -> Debt | None:
     facts = room.facts
     has_run = isinstance(request.shape, ServiceFile) and bool(facts.of_job[request.job])
     promise = Promise.SERVICES_STAY_UP if has_run else Promise.WORK_STARTS
@@ -225,7 +225,7 @@ def _debt_of_start(room: Vacancies, request: Request, plans: list[_Plan]) -> Deb
     return _debt_beside_elastic_work(room, request, Debt(promise, "", patience_s))
 
 
-def _may_preempt(room: Vacancies, request: Request, plans: list[_Plan]) -> bool:
+def _may_preempt(room: Vacancies, request: ResourceRequest, plans: list[_Plan]) -> bool:
     """Whether a batch fits in the place of batches that yield to it, and only such batches wait beside it."""
     file = request.job.file
     if not isinstance(file, BatchFile) or file.preemptible or request.workers:
@@ -237,7 +237,7 @@ def _may_preempt(room: Vacancies, request: Request, plans: list[_Plan]) -> bool:
     return room.without(process for job in yielding for process in room.facts.of_job[job]).fits(request)
 
 
-def _yields_to(room: Vacancies, job: JobTrace, request: Request) -> bool:
+def _yields_to(room: Vacancies, job: JobTrace, request: ResourceRequest) -> bool:
     """Whether the request certainly may stop the batch's tasks, for a priority or for a guarantee."""
     facts = room.facts
     role = request.job.file.role
@@ -253,7 +253,7 @@ def _yields_to(room: Vacancies, job: JobTrace, request: Request) -> bool:
     return _is_within_guarantee(room, request, quotas[0].guarantees)
 
 
-def _is_within_guarantee(room: Vacancies, request: Request, guarantees: Amounts) -> bool:
+def _is_within_guarantee(room: Vacancies, request: ResourceRequest, guarantees: Amounts) -> bool:
     """By docs/operate/quotas.md, "Priorities and preemption"."""
     cost = room.cost_of(request)
     capacity = room.capacity()
@@ -265,7 +265,7 @@ def _is_within_guarantee(room: Vacancies, request: Request, guarantees: Amounts)
     return all(amount <= guarantees.get(name, share * capacity[name]) for name, amount in wanted.items())
 
 
-def _debt_beside_elastic_work(room: Vacancies, request: Request, debt: Debt) -> Debt | None:
+def _debt_beside_elastic_work(room: Vacancies, request: ResourceRequest, debt: Debt) -> Debt | None:
     """Nothing waits for ever for room that services hold above their minimum."""
     facts = room.facts
     spare = list(_spare_copies(room, request))
@@ -295,7 +295,7 @@ def _goes_first(room: Vacancies, job: JobTrace, copy: Process) -> bool:
     return own + room.time_s / PAST_USE_S < room.share_of(service, by_user=by_user)
 
 
-def _spare_copies(room: Vacancies, request: Request) -> Iterator[Process]:
+def _spare_copies(room: Vacancies, request: ResourceRequest) -> Iterator[Process]:
     facts = room.facts
     guaranteed = [quota.role for quota in facts.quotas(room.time_s, room.time_s) if quota.guarantees]
     priority = min(file.priority for file in facts.files(request.job, room.time_s, room.time_s))
@@ -317,7 +317,7 @@ def _beyond_oldest(copies: list[Process], count: int) -> Iterator[Process]:
             yield copy
 
 
-def _fits_on_new_hosts(room: Vacancies, request: Request) -> bool:
+def _fits_on_new_hosts(room: Vacancies, request: ResourceRequest) -> bool:
     facts = room.facts
     record = facts.record
     quotas = facts.quotas(0, room.time_s)
@@ -388,7 +388,7 @@ def check_status(facts: Facts) -> Iterator[Breach]:
                 return
 
 
-def _is_news(facts: Facts, request: Request, time_s: float) -> bool:
+def _is_news(facts: Facts, request: ResourceRequest, time_s: float) -> bool:
     """A service that lacks all its copies is a problem. A batch is one if no host could ever take it."""
     if not isinstance(request.shape, TaskSection):
         return (not request.host or request.shape.uses_volumes) and not request.job.file.parent

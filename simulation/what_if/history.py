@@ -18,7 +18,7 @@ from mesos_actor.simulation.what_if.workload import MAX_JOBS, LoggedJob, Size, W
 MIB = 1 << 20
 
 
-class _Request(msgspec.Struct, frozen=True):
+class _ResourceRequest(msgspec.Struct, frozen=True):
     """The columns in which the tasks of one job agree."""
 
     framework_id: FrameworkId
@@ -43,7 +43,7 @@ class HistoryReader:
 
     def __init__(self) -> None:
         self._workload = Workload()
-        self._runs: defaultdict[_Request, list[_Run]] = defaultdict(list)
+        self._runs: defaultdict[_ResourceRequest, list[_Run]] = defaultdict(list)
         self._row_count = 0
 
     def add_rows(self, rows: Iterable[Mapping[str, Any]]) -> None:
@@ -53,7 +53,7 @@ class HistoryReader:
             if self._row_count > MAX_JOBS:
                 raise InvalidInput(f"the history has more than {MAX_JOBS:,} tasks; choose a period with --since")
 
-            request = msgspec.convert(row, _Request)
+            request = msgspec.convert(row, _ResourceRequest)
             if not row["started_us"]:
                 self._workload.count_oddity("unknown_run_time", _name_job(request))
                 continue
@@ -78,7 +78,7 @@ class HistoryReader:
                 self._add_job(request, runs[first : first + ranks], submitted_us)
         return self._workload
 
-    def _add_job(self, request: _Request, runs: Sequence[_Run], submitted_us: int) -> None:
+    def _add_job(self, request: _ResourceRequest, runs: Sequence[_Run], submitted_us: int) -> None:
         if not request.submitted_us:
             self._workload.count_oddity("not_batch", _name_job(request))
 
@@ -102,5 +102,5 @@ class HistoryReader:
         self._workload.add(job)
 
 
-def _name_job(request: _Request) -> str:
+def _name_job(request: _ResourceRequest) -> str:
     return f"job {id_number(request.framework_id)}"

@@ -47,7 +47,7 @@ class AnsweringPort(BasePort):
 
 
 class Exchange(msgspec.Struct):
-    """One request, as its client sees it."""
+    """One HTTP request, as its client sees it."""
 
     number: int
     status: int = 0

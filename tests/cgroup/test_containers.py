@@ -267,7 +267,7 @@ def test_launcher_that_was_killed_leaves_nobody_behind(bench: LinuxBench, kit: K
     ("limits", "text"),
     [
         ({"mem_high_bytes": MIB}, "mem_high_bytes: 1048576 is out of range"),
-        ({"cpus_milli": 50}, "cpus_limit_milli: 50 is below the request of 100"),
+        ({"cpus_milli": 50}, "cpus_limit_milli: 50 is below the resource request of 100"),
     ],
 )
 def test_limit_that_cannot_be_kept_fails_the_launch(bench: LinuxBench, limits: dict[str, int], text: str) -> None:

@@ -9,7 +9,7 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.master_parts.inspection.consumption import Holding, consumption
 from mesos_actor.actors.master_parts.inspection.queries import View
 from mesos_actor.actors.master_parts.problems.problem import Problem, command, counted, named
-from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Peers, Request, fit
+from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Peers, ResourceRequest, fit
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.protocol.ids import FrameworkId, id_number
 from mesos_actor.protocol.messages.jobs import PARENT_LABEL, STARTED_BY_LABEL
@@ -89,7 +89,7 @@ def _fits_beside(view: View, job: FrameworkEntry, lasting: Collection[str]) -> b
     of_owner = {entry.framework_id for entry in view.cluster.frameworks_of[job.info.principal]}.intersection(lasting)
     for demand in _demands_of(job):
         needed = demand.count if demand.gang else 1
-        request = Request.of(demand)
+        request = ResourceRequest.of(demand)
         peers = Peers(request)
         room = 0
         held: list[tuple[str, Resources]] = []

@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View, are_hosts_checked, postpone
 from mesos_actor.actors.master_parts.problems.obstacles import read_needs
-from mesos_actor.actors.master_parts.scheduling import HostSpec, Request, fit
+from mesos_actor.actors.master_parts.scheduling import HostSpec, ResourceRequest, fit
 from mesos_actor.protocol.ids import AgentId, Role
 from mesos_actor.protocol.messages.clients import Needs
 from mesos_actor.protocol.messages.values import AgentInfo
@@ -33,7 +33,7 @@ def memory_share_rows(view: View, match: Mapping[str, str], after: int) -> Itera
     return [("1", {"mem_mib": share_milli // MILLI}.copy, 1)]
 
 
-def _hosts(view: View, request: Request) -> Iterator[tuple[AgentInfo, bool]]:
+def _hosts(view: View, request: ResourceRequest) -> Iterator[tuple[AgentInfo, bool]]:
     """Yield a host of each kind, and whether any host of that kind meets the constraints."""
     for possible in view.possible_hosts():
         site = HostSpec.of(AgentId(possible.info.hostname), possible.info).site
@@ -49,7 +49,7 @@ def _hosts(view: View, request: Request) -> Iterator[tuple[AgentInfo, bool]]:
 
 
 def _share_of_hosts(view: View, needs: Needs) -> int:
-    request = Request.of(needs.demand(), may_use_unlisted_ports=True)
+    request = ResourceRequest.of(needs.demand(), may_use_unlisted_ports=True)
     checked = request.without_conditions()
     millicpus = needs.resources.millicpus()
 

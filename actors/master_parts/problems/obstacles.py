@@ -12,7 +12,7 @@ from mesos_actor.actors.constraints import KEEPS_LIMITS, RELEASE, Constraint, Op
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View, agent_mode, are_hosts_checked, postpone
 from mesos_actor.actors.master_parts.inspection.supply import PossibleHosts
 from mesos_actor.actors.master_parts.problems.problem import command, quoted
-from mesos_actor.actors.master_parts.scheduling import LOOKUPS_PER_WORK, HostSpec, Misfit, Peers, Request, fit
+from mesos_actor.actors.master_parts.scheduling import LOOKUPS_PER_WORK, HostSpec, Misfit, Peers, ResourceRequest, fit
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, Role, node_of
@@ -95,7 +95,7 @@ class ObstacleFinder:
     def _search(self, needs: Needs, of_volume: bool) -> Obstacle | None:
         self._work_left -= WORK_PER_SEARCH
         matching = self._cluster.scheduling.state.matching
-        request = Request.of(needs.demand(), may_use_unlisted_ports=self._has_unlisted_ports)
+        request = ResourceRequest.of(needs.demand(), may_use_unlisted_ports=self._has_unlisted_ports)
         work_before = matching.work
         is_checked = matching.check(request.conditions)
         self._work_left -= matching.work - work_before
@@ -147,7 +147,7 @@ class ObstacleFinder:
             return Obstacle(text, "add a host that is not ephemeral", command("hosts"))
         return _of_constraints(list(unmet)) if unmet else None
 
-    def _select_hosts(self, request: Request) -> tuple[list[AnyAgent], dict[Constraint, None]]:
+    def _select_hosts(self, request: ResourceRequest) -> tuple[list[AnyAgent], dict[Constraint, None]]:
         """Return the hosts that are not known to miss a constraint, and the constraints that exclude the others."""
         matching = self._cluster.scheduling.state.matching
         hosts = self._hosts

@@ -1,8 +1,8 @@
 """The scheduler core: decides which waiting job gets which host, when, and what must make way for it.
 
-It rests on one question, which one function answers: **how many tasks of this request fit in this room?** (`fit`)
+It rests on one question, which one function answers: **how many tasks of this resource request fit in this room?** (`fit`)
 
-- A `Request` is all that one task needs: scalars, ports, constraints, relations such as `rack:UNIQUE`, and time.
+- A `ResourceRequest` is all that one task needs: scalars, ports, constraints, relations such as `rack:UNIQUE`, and time.
 - A `Room` is what is free on one host, and a `Load` is what a task takes of it.
 - `fit` returns a count, or the reason why that count is 0.
 
@@ -46,7 +46,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.quota_book import Meter
 from mesos_actor.actors.master_parts.scheduling.queue.role_tree import MILLIONTHS
 from mesos_actor.actors.master_parts.scheduling.queue.usage import UsageKey
 from mesos_actor.actors.master_parts.scheduling.quota_rules import user_limit_text
-from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, HostSpec, Peers, Request, Window, slots_of
+from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, HostSpec, Peers, ResourceRequest, Window, slots_of
 from mesos_actor.actors.master_parts.scheduling.room import ALL_SLOTS, Load, Room
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.timeline import Booking, end_of
@@ -85,7 +85,7 @@ __all__ = [
     "QueueEntry",
     "QueueStatus",
     "Refusal",
-    "Request",
+    "ResourceRequest",
     "Room",
     "SchedulerCore",
     "SchedulingState",

@@ -15,7 +15,7 @@ from mesos_actor.actors.master_parts.scheduling.offers.backfill import beside
 from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDemand
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.quota_rules import quota_text
-from mesos_actor.actors.master_parts.scheduling.request import Request
+from mesos_actor.actors.master_parts.scheduling.request import ResourceRequest
 from mesos_actor.actors.master_parts.scheduling.room import Room
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState, Withheld
 from mesos_actor.actors.master_parts.scheduling.vectors import contains
@@ -53,7 +53,7 @@ class _Cause(NamedTuple):
     anonymous_text: str = ""
 
 
-def _cause_of(result: Fit, request: Request, host: Host, job: QueueEntry) -> _Cause:
+def _cause_of(result: Fit, request: ResourceRequest, host: Host, job: QueueEntry) -> _Cause:
     assert result.reason is not None
     text = describe_misfit(result, request, host.spec)
     closed = host.closed_ports(job.preferences.port_owner)
@@ -156,7 +156,7 @@ class Explainer:
     def _room_in(self, host: Host, bundle: Bundle) -> Room:
         return self._state.room_in(self._job, host, bundle)
 
-    def _fit_missing(self, pending: PendingDemand, host: Host, room: Room) -> Iterator[tuple[Fit, Request]]:
+    def _fit_missing(self, pending: PendingDemand, host: Host, room: Room) -> Iterator[tuple[Fit, ResourceRequest]]:
         """Try the first missing tasks whose scalars are in `room`."""
         windows = self._state.facts.windows(host.agent_id)
         triples = zip(pending.requests, pending.missing_counts, self._peers, strict=True)

@@ -1,4 +1,4 @@
-"""How many tasks of a request fit on a host, or why none does. No other function of the leader decides that.
+"""How many tasks of a resource request fit on a host, or why none does. No other function of the leader decides that.
 
 Offers, planned and expected starts, preemption, `why`, problems, time limits and pools all call `fit`. They differ only
 in the room that they pass: what is free now, what will be free at some time, what would be free without some victims,
@@ -16,7 +16,7 @@ from typing import TypeVar
 import msgspec
 
 from mesos_actor.actors.constraints import Constraint, Operator
-from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, NOWHERE, HostSpec, Peers, Request, Window
+from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, NOWHERE, HostSpec, Peers, ResourceRequest, Window
 from mesos_actor.actors.master_parts.scheduling.room import ALL_SLOTS, Room
 from mesos_actor.protocol.resources import ranges
 
@@ -60,7 +60,7 @@ _TOO_SMALL = Fit(0, Misfit.TOO_SMALL)
 
 
 def fit(
-    request: Request,
+    request: ResourceRequest,
     host: HostSpec,
     room: Room,
     peers: Peers | None = None,
@@ -111,7 +111,7 @@ def fit(
     return _fit_before(windows, request, start_us, count) if windows else Fit(count)
 
 
-def _fit_before(windows: Sequence[Window], request: Request, start_us: int, count: int) -> Fit:
+def _fit_before(windows: Sequence[Window], request: ResourceRequest, start_us: int, count: int) -> Fit:
     for window in windows:
         if closing_time_us(request, window) <= start_us < window.end_us:
             return Fit(0, Misfit.OUTLASTS_HOST if window.is_host_end else Misfit.MAINTENANCE, window=window)
@@ -138,7 +138,7 @@ def _count_allowed(relation: Constraint, host: HostSpec, counts: Counter[str]) -
     return min(elsewhere, default=ALL_SLOTS) + 1 - here
 
 
-def _fit_ports(request: Request, host: HostSpec, room: Room) -> Fit:
+def _fit_ports(request: ResourceRequest, host: HostSpec, room: Room) -> Fit:
     count = ALL_SLOTS
     port_count = room.port_count
     if request.fixed_ports:
@@ -157,14 +157,14 @@ def _fit_ports(request: Request, host: HostSpec, room: Room) -> Fit:
     return Fit(count) if count > 0 else Fit(0, Misfit.TOO_FEW_PORTS)
 
 
-def closing_time_us(request: Request, window: Window) -> int:
+def closing_time_us(request: ResourceRequest, window: Window) -> int:
     """Return from when on a task of the request would run into the window."""
     if window.is_host_end:
         return window.start_us - request.time_limit_us
     return window.start_us - request.stay_us if request.stay_us else NEVER_US
 
 
-def orders_to_try(request: Request, hosts: Sequence[H], spec_of: Callable[[H], HostSpec]) -> Iterator[Sequence[H]]:
+def orders_to_try(request: ResourceRequest, hosts: Sequence[H], spec_of: Callable[[H], HostSpec]) -> Iterator[Sequence[H]]:
     """Yield the orders in which to offer the hosts to a gang, until one holds all of its tasks.
 
     Placing tasks host by host can fail under a relation although a placement exists. Under CLUSTER the first host
@@ -191,7 +191,7 @@ def orders_to_try(request: Request, hosts: Sequence[H], spec_of: Callable[[H], H
             yield [host for host in in_turns if host is not None]
 
 
-def describe_misfit(result: Fit, request: Request, host: HostSpec) -> str:
+def describe_misfit(result: Fit, request: ResourceRequest, host: HostSpec) -> str:
     """Return the reason of a failed `fit` as a part of a sentence. The text names nothing of other jobs."""
     constraint = result.constraint
     match result.reason:

@@ -49,8 +49,8 @@ class Window(msgspec.Struct, frozen=True, gc=False):
     is_host_end: bool = False
 
 
-class Request(msgspec.Struct, eq=False):
-    """All that one task needs. `Request.of` makes it from a framework's `Demand`."""
+class ResourceRequest(msgspec.Struct, eq=False):
+    """All that one task needs. `ResourceRequest.of` makes it from a framework's `Demand`."""
 
     demand: Demand
     kinds: Kinds
@@ -81,7 +81,7 @@ class Request(msgspec.Struct, eq=False):
         is_on_every_host: bool = False,
         may_use_unlisted_ports: bool = True,
         matching: MatchingHosts | None = None,
-    ) -> Request:
+    ) -> ResourceRequest:
         """Return the request of one of the demand's tasks. Raises InvalidInput for a malformed constraint.
 
         Args:
@@ -125,7 +125,7 @@ class Request(msgspec.Struct, eq=False):
     def has_ports(self) -> bool:
         return bool(self.fixed_ports or self.picked_ports)
 
-    def without_conditions(self) -> Request:
+    def without_conditions(self) -> ResourceRequest:
         """Return the request for hosts that are known to meet its conditions."""
         return replace(self, conditions=()) if self.conditions else self
 
@@ -156,14 +156,14 @@ def slots_of(*, is_exclusive: bool, is_on_every_host: bool) -> int:
 class Need(msgspec.Struct, eq=False):
     """A number of equal tasks that wait."""
 
-    request: Request
+    request: ResourceRequest
     count: int
 
 
 class Peers:
-    """Counts the tasks among which a request's relations hold, for each value of the relations' attributes."""
+    """Counts the tasks among which a resource request's relations hold, for each value of the relations' attributes."""
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: ResourceRequest) -> None:
         self.counts = {relation.name: Counter[str]() for relation in request.relations}
 
     def add(self, host: HostSpec, count: int = 1) -> None:

@@ -15,7 +15,7 @@ from mesos_actor.actors.master_parts.scheduling.matching import LOOKUPS_PER_WORK
 from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDemand
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.trial_quotas import TrialQuotas
-from mesos_actor.actors.master_parts.scheduling.request import Need, Request, Window, slots_of
+from mesos_actor.actors.master_parts.scheduling.request import Need, ResourceRequest, Window, slots_of
 from mesos_actor.actors.master_parts.scheduling.room import Load
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
@@ -152,7 +152,7 @@ class Snapshot:
         unlisted = ranges.subtract(host.unlisted(occupant.load.ports), host.closed_ports(job.preferences.port_owner))
         return Load.of(usable, self.state.kinds, occupant.load.slots, unlisted)
 
-    def peers(self, job: QueueEntry, request: Request) -> list[tuple[Host, Occupant]]:
+    def peers(self, job: QueueEntry, request: ResourceRequest) -> list[tuple[Host, Occupant]]:
         """Return the job's running tasks that the request's relations count, each with its host."""
         if not request.relations:
             return []

@@ -29,7 +29,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.quota_book import UNLIMITE
 from mesos_actor.actors.master_parts.scheduling.queue.role_tree import MILLIONTHS, RoleTree
 from mesos_actor.actors.master_parts.scheduling.quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from mesos_actor.actors.master_parts.scheduling.readings import HostReadings
-from mesos_actor.actors.master_parts.scheduling.request import Peers, Request
+from mesos_actor.actors.master_parts.scheduling.request import Peers, ResourceRequest
 from mesos_actor.actors.master_parts.scheduling.room import ALL_SLOTS, Room
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector, contains
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
@@ -312,14 +312,14 @@ class SchedulingState:
         results = (fit(request, host.spec, host.capacity(job)) for request in job.pending.requests)
         return all(result.reason in (Misfit.CONSTRAINT, Misfit.EPHEMERAL) for result in results)
 
-    def peer_tasks(self, job: QueueEntry, request: Request) -> Iterator[tuple[Host, Occupant]]:
+    def peer_tasks(self, job: QueueEntry, request: ResourceRequest) -> Iterator[tuple[Host, Occupant]]:
         """Yield the job's tasks that the request's relations count, running or absent, each with its host."""
         if _may_have_peers(job, request.demand):
             for agent, task in self.facts.peers(job, request.demand):
                 if agent in self.hosts:
                     yield self.hosts[agent], task
 
-    def count_peers(self, job: QueueEntry, request: Request) -> Peers | None:
+    def count_peers(self, job: QueueEntry, request: ResourceRequest) -> Peers | None:
         """Return where those tasks run; None if the request has no relations."""
         if not request.relations:
             return None

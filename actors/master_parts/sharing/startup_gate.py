@@ -15,7 +15,7 @@ from typing import NamedTuple
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.scheduling import HostSpec, Request, fit
+from mesos_actor.actors.master_parts.scheduling import HostSpec, ResourceRequest, fit
 from mesos_actor.actors.master_parts.state.disruption_budget import is_ready
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
@@ -147,7 +147,7 @@ class StartupGate(TermPart):
 
     def _could_start(self, agent: AgentEntry, service: FrameworkEntry, copy: Pending) -> bool:
         role = service.info.roles[0]
-        request = Request.of(Demand(role, copy.resources, 1, constraints=copy.constraints), is_on_every_host=True)
+        request = ResourceRequest.of(Demand(role, copy.resources, 1, constraints=copy.constraints), is_on_every_host=True)
         spec = HostSpec.of(agent.agent_id, agent.info)
         free = agent.total.without(self.cluster.in_use(agent)).for_role(role)
         if not fit(request, spec, request.room_in(spec, free)):

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context
-from mesos_actor.actors.master_parts.scheduling import Fit, HostSpec, Peers, Request, fit
+from mesos_actor.actors.master_parts.scheduling import Fit, HostSpec, Peers, ResourceRequest, fit
 from mesos_actor.actors.master_parts.state.key_table import KeyTable
 from mesos_actor.actors.reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
 from mesos_actor.actors.task_history import Change, NamedChange, brief, with_killer
@@ -384,7 +384,7 @@ class AgentEntry(msgspec.Struct, eq=False):
         """The moves of volumes in which it takes part."""
         return () if self.ledger is None else self.ledger.moves
 
-    def fit_when_empty(self, request: Request, peers: Peers | None = None) -> Fit:
+    def fit_when_empty(self, request: ResourceRequest, peers: Peers | None = None) -> Fit:
         """Return how many tasks of the request the host could hold if nothing ran there. They are added to `peers`."""
         spec = HostSpec.of(self.agent_id, self.info)
         result = fit(request, spec, request.room_in(spec, self.total.for_role(request.demand.role)), peers)

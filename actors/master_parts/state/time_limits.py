@@ -22,7 +22,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import Constraint, parse_constraint
-from mesos_actor.actors.master_parts.scheduling import MatchingHosts, Peers, Request
+from mesos_actor.actors.master_parts.scheduling import MatchingHosts, Peers, ResourceRequest
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TimeVerdict
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, is_sidecar
 from mesos_actor.protocol.messages.clients import Needs
@@ -250,7 +250,7 @@ class TimeLimitTable:
 
     def _count_room(self, needs: Needs, hosts: Sequence[AgentEntry]) -> int:
         """How many of the tasks these hosts could hold if they were empty; counted until that is enough."""
-        request = Request.of(needs.demand())
+        request = ResourceRequest.of(needs.demand())
         checked = request.without_conditions()
         peers = Peers(request)
         room = 0

@@ -176,7 +176,7 @@ def batch_from_options(
         str,
         Option(
             metavar="LIMITS",
-            help="Hard limits for each task, separate from its request: 'cpus:2;mem:1GiB;pids:100;io_read:10MiB'; "
+            help="Hard limits for each task, separate from its resource request: 'cpus:2;mem:1GiB;pids:100;io_read:10MiB'; "
             "none: no limit.",
         ),
     ] = "",

@@ -392,7 +392,7 @@ def _elapsed_ms(task: TaskRow) -> float:
 
 
 def _part_of(used: float, requested: float) -> str:
-    return f" ({used / requested:.0%} of the request)" if requested > 0 else ""
+    return f" ({used / requested:.0%} of the resource request)" if requested > 0 else ""
 
 
 def _amounts(resources: Amounts | None) -> str:

@@ -77,7 +77,7 @@ class Feed:
             self._serve(ctx, request)
             return
         if not self.barrier.has_room_for(request):
-            answer(ctx, request, 503, "Too many of your requests wait for the leading master; try again later")
+            answer(ctx, request, 503, "Too many of your HTTP requests wait for the leading master; try again later")
             return
 
         self.barrier.hold(request, ctx.now_us)

@@ -31,7 +31,7 @@ class _Held(msgspec.Struct):
 
 
 class ReadBarrier:
-    """The waiting requests, oldest first."""
+    """The waiting HTTP requests, oldest first."""
 
     def __init__(self) -> None:
         self._held: dict[int, _Held] = {}

@@ -1,4 +1,4 @@
-"""The agent's HTTP server: the master's server with flow control for streamed requests and responses."""
+"""The agent's HTTP server: the master's server with flow control for streamed HTTP requests and responses."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class _AgentConnection(HttpConnection):
 
 
 class AgentServer(HttpServer):
-    """The port `http` of an agent. Requests go to the actor `agent`. `holders` is None in a cluster without keys.
+    """The port `http` of an agent. HTTP requests go to the actor `agent`. `holders` is None in a cluster without keys.
     Executors never need `tls`: their libraries cannot use it, and they are on this host."""
 
     actor = local("agent")

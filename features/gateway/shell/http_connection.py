@@ -1,4 +1,4 @@
-"""Stands between a client's socket and aiohttp, which parses the requests and formats the responses.
+"""Stands between a client's socket and aiohttp, which parses the HTTP requests and formats the responses.
 
 aiohttp alone reads whatever arrives, and drops a client's requests when the client closes. This module adds two rules:
 
@@ -51,7 +51,7 @@ _LOGGER.addFilter(_is_our_fault)
 
 
 class ActiveExchange(Protocol):
-    """The request that a connection is serving; see http_exchange.py."""
+    """The HTTP request that a connection is serving; see http_exchange.py."""
 
     @property
     def size_bytes(self) -> int: ...
@@ -95,7 +95,7 @@ class _InnerTransport(asyncio.Transport):
 
 
 class _RequestHandler(web.RequestHandler):
-    """Puts SERVER_NAME into the responses that aiohttp makes itself, such as the one to a malformed request."""
+    """Puts SERVER_NAME into the responses that aiohttp makes itself, such as the one to a malformed HTTP request."""
 
     def handle_error(
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
@@ -106,7 +106,7 @@ class _RequestHandler(web.RequestHandler):
 
 
 class HttpConnection(PacedInput):
-    """The server side of one connection. It serves one request at a time."""
+    """The server side of one connection. It serves one HTTP request at a time."""
 
     def __init__(self, server: ConnectionListener, turns: InputTurns) -> None:
         super().__init__(turns)

@@ -1,4 +1,4 @@
-"""aiohttp's handler of one request: authenticates it, queues it for the actor, and writes the actor's response.
+"""aiohttp's handler of one HTTP request: authenticates it, queues it for the actor, and writes the actor's response.
 
 As in Apache Mesos, a connection is closed after a streamed response, and a further request ends that stream.
 """
@@ -49,7 +49,7 @@ class ExchangeListener(Protocol):
 
 
 class Exchange:
-    """One request and its response."""
+    """One HTTP request and its response."""
 
     def __init__(self, server: ExchangeListener, connection: HttpConnection, request: web.BaseRequest) -> None:
         self.connection = connection

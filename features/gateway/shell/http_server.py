@@ -1,4 +1,4 @@
-"""The HTTP server's port: sends requests to the process's `gateway` actor, and writes that actor's responses."""
+"""The HTTP server's port: sends HTTP requests to the process's `gateway` actor, and writes that actor's responses."""
 
 from __future__ import annotations
 

@@ -91,7 +91,7 @@ def cause_of(ending: Ending) -> Cause:
     limit = LIMIT_CAUSES.get(ending.reason)
     if ending.reason == Reason.CONTAINER_LIMITATION_MEMORY and ending.mem_bytes:
         limits = NewLimits(mem_mib=math.ceil(2 * ending.mem_bytes / 2**20))
-        return Cause(f"{limit} with a request of {size_text(ending.mem_bytes)}", limits=limits)
+        return Cause(f"{limit} with a resource request of {size_text(ending.mem_bytes)}", limits=limits)
     if ending.reason == Reason.MAX_COMPLETION_TIME_REACHED and ending.time_limit_ms:
         limits = NewLimits(time_limit_s=math.ceil(2 * ending.time_limit_ms / 1_000))
         return Cause(f"{limit} of {exact_text(ending.time_limit_ms)}", limits=limits)

@@ -43,7 +43,7 @@ class TaskTotals(Struct, frozen=True):
 
 
 class GroupUse(Struct, frozen=True):
-    """What the ended tasks of one group have used, beside their common request."""
+    """What the ended tasks of one group have used, beside their common resource request."""
 
     group: str
     """The name of the group or the sidecar."""

@@ -21,7 +21,7 @@ LIMIT_CAUSES: dict[str, str] = {
 
 
 class Ending(Struct, frozen=True, array_like=True):
-    """Tasks that have ended in the same way, and without success. A request is 0 if it is not known."""
+    """Tasks that have ended in the same way, and without success. A resource request is 0 if it is not known."""
 
     framework_id: str
     state: str

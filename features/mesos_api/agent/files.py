@@ -51,7 +51,7 @@ Then = Callable[[Context, PathContents], None]
 
 
 class FileServer:
-    """Serves files. Every method that takes a request raises CallError if the request is refused at once."""
+    """Serves files. Every method that takes an HTTP request raises CallError if the request is refused at once."""
 
     def __init__(self, view: AgentView) -> None:
         self._view = view

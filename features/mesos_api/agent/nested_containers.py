@@ -69,7 +69,7 @@ NO_TERMINAL = "I/O switchboard server was disabled for this container"
 
 
 class _Session(msgspec.Struct):
-    """A running session with the request that started it."""
+    """A running session with the HTTP request that started it."""
 
     name: str
     request: HttpRequest
@@ -94,7 +94,7 @@ class _Input(msgspec.Struct):
 
 
 class NestedContainers:
-    """Serves the calls. Every method that takes a request raises CallError if the request is refused at once."""
+    """Serves the calls. Every method that takes an HTTP request raises CallError if the request is refused at once."""
 
     def __init__(self, sessions: ExecSessions) -> None:
         self._sessions = sessions
@@ -250,7 +250,7 @@ class NestedContainers:
         if session is not None and session.end is not None:
             reply(ctx, termination(session.end))
         elif sum(principal == request.principal for _, _, principal in self._waiters.values()) >= MAX_WAITERS:
-            raise CallError(503, f"{MAX_WAITERS} requests of this principal wait for containers already; try again")
+            raise CallError(503, f"{MAX_WAITERS} HTTP requests of this principal wait for containers already; try again")
         else:
             self._waiters[request.exchange] = (name, reply, request.principal)
 

@@ -1,7 +1,7 @@
 """JSON of agents, frameworks and tasks for the v0 endpoints: `/state`, `/slaves`, `/frameworks`, `/tasks`.
 
 Fields are in Mesos' order. Objects are encoded one by one, so that they can be cached and concatenated: few of 10,000
-agents change between two requests.
+agents change between two HTTP requests.
 """
 
 from __future__ import annotations

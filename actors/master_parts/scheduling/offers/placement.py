@@ -21,7 +21,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.demand import UNLIMITED_BA
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.queue.trial_quotas import TrialQuotas
-from mesos_actor.actors.master_parts.scheduling.request import Peers, Request
+from mesos_actor.actors.master_parts.scheduling.request import Peers, ResourceRequest
 from mesos_actor.actors.master_parts.scheduling.room import Room
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState, Withheld
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
@@ -270,7 +270,7 @@ class Placer:
             return None
         return HostAllocation(host, bundle, counts if pending.is_exact or attempt.is_for_replacements else [])
 
-    def _count_fitting(self, attempt: _Attempt, requests: list[Request], host: Host, room: Room) -> list[int]:
+    def _count_fitting(self, attempt: _Attempt, requests: list[ResourceRequest], host: Host, room: Room) -> list[int]:
         """For each demand, how many of its missing tasks fit in `room` together with those of the earlier demands."""
         state = self._state
         windows = state.facts.windows(host.agent_id)

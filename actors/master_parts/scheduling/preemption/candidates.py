@@ -12,7 +12,7 @@ from mesos_actor.actors.master_parts.scheduling.facts import Occupant
 from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.actors.master_parts.scheduling.plans import PlannedStart
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
-from mesos_actor.actors.master_parts.scheduling.request import Request, Window
+from mesos_actor.actors.master_parts.scheduling.request import ResourceRequest, Window
 from mesos_actor.actors.master_parts.scheduling.room import Load, Room
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
@@ -54,7 +54,7 @@ class Candidate(msgspec.Struct, eq=False):
     """What the plan's tasks take."""
     spare: Room | None = None
     """What the planned starts of other jobs leave, if there are any that the job must respect."""
-    tasks: list[Request] = []
+    tasks: list[ResourceRequest] = []
     victims: list[VictimCandidate] = []
 
     def allowed(self) -> Room:
@@ -67,7 +67,7 @@ class Candidate(msgspec.Struct, eq=False):
         gone = {victim.occupant for victim in victims}
         self.holdings = [holding for holding in self.holdings if holding.occupant not in gone]
 
-    def load_of(self, request: Request) -> Load:
+    def load_of(self, request: ResourceRequest) -> Load:
         """Return what one task of the request takes here."""
         return request.load_on(self.host.spec, self.emptied)
 

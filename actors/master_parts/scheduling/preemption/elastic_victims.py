@@ -12,7 +12,7 @@ from mesos_actor.actors.master_parts.scheduling.preemption.candidates import Can
 from mesos_actor.actors.master_parts.scheduling.preemption.victims import Offered, VictimPlanner
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import Node, QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import QuotaAccount
-from mesos_actor.actors.master_parts.scheduling.request import Need, Request
+from mesos_actor.actors.master_parts.scheduling.request import Need, ResourceRequest
 from mesos_actor.actors.master_parts.scheduling.room import Load
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
@@ -193,7 +193,7 @@ class ElasticPlanner(VictimPlanner):
                 del candidates_of[richest]
         return placed
 
-    def _has_declined_room(self, candidate: Candidate, request: Request) -> bool:
+    def _has_declined_room(self, candidate: Candidate, request: ResourceRequest) -> bool:
         """Whether the host has room for the task already, and the job has declined the host nevertheless."""
         return candidate.is_unwanted and not candidate.victims and self._shortfall(candidate, request) is None
 

@@ -41,7 +41,7 @@ from mesos_actor.actors.master_parts.scheduling.preemption.candidates import (
 )
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import Meter, QuotaAccount
-from mesos_actor.actors.master_parts.scheduling.request import Need, Peers, Request
+from mesos_actor.actors.master_parts.scheduling.request import Need, Peers, ResourceRequest
 from mesos_actor.actors.master_parts.scheduling.room import Load
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
@@ -88,7 +88,7 @@ class VictimPlanner:
         self._job = job
         self._promised: Counter[Meter] = Counter()
         """The part of the plan's charges that is claims and offers."""
-        self._peers: dict[Request, Peers | None] = {}
+        self._peers: dict[ResourceRequest, Peers | None] = {}
         self._planned = self._charged = self._state.kinds.zero
         """The scalars of the tasks that have been placed, and the part of those that counts in the quotas."""
         self._level: QuotaAccount | None = None
@@ -220,7 +220,7 @@ class VictimPlanner:
                 break
         return placed
 
-    def _in_order(self, request: Request, candidates: Sequence[Candidate]) -> Iterator[tuple[Candidate, bool]]:
+    def _in_order(self, request: ResourceRequest, candidates: Sequence[Candidate]) -> Iterator[tuple[Candidate, bool]]:
         """Yield the candidates without victims, and then with victims by their harm for one task."""
         yield from ((candidate, False) for candidate in candidates if not candidate.is_unwanted)
 
@@ -243,7 +243,7 @@ class VictimPlanner:
         oldest = min((occupant.number for occupant in killed), default=0)
         return max(own, default=-(1 << 30)), len(killed), -oldest
 
-    def _could_hold(self, candidate: Candidate, request: Request) -> bool:
+    def _could_hold(self, candidate: Candidate, request: ResourceRequest) -> bool:
         """Whether one more task would fit on the host if every possible victim ended."""
         demand = request.demand
         if demand.gang and demand.spread and request in candidate.tasks:
@@ -251,7 +251,7 @@ class VictimPlanner:
         room = candidate.host.capacity(self._job) - candidate.claimed
         return bool(fit(request, candidate.host.spec, room, self._peers[request], candidate.windows, self._now_us))
 
-    def _place(self, candidate: Candidate, request: Request, *, with_victims: bool) -> bool:
+    def _place(self, candidate: Candidate, request: ResourceRequest, *, with_victims: bool) -> bool:
         if not self._could_hold(candidate, request):
             return False
 
@@ -281,7 +281,7 @@ class VictimPlanner:
             peers.add(candidate.host.spec)
         return True
 
-    def _shortfall(self, candidate: Candidate, request: Request) -> Load | None:
+    def _shortfall(self, candidate: Candidate, request: ResourceRequest) -> Load | None:
         """What the host or the quotas lack for one more task; None if the task fits."""
         load = candidate.load_of(request)
         quota_room = map(add, self._quotas.room(self._job), candidate.reserved)
@@ -295,7 +295,7 @@ class VictimPlanner:
 
     # -- choosing victims
 
-    def _choose(self, candidate: Candidate, request: Request) -> list[VictimCandidate] | None:
+    def _choose(self, candidate: Candidate, request: ResourceRequest) -> list[VictimCandidate] | None:
         """Free the victims that one more task needs, none of which could be spared. None, and no change, if it cannot
         be done."""
         chosen: list[VictimCandidate] = []
@@ -347,14 +347,14 @@ class VictimPlanner:
             return False
         return cost <= self._allowed_cost
 
-    def _is_one_step(self, candidate: Candidate, request: Request, before: Load, freed: list[VictimCandidate]) -> bool:
+    def _is_one_step(self, candidate: Candidate, request: ResourceRequest, before: Load, freed: list[VictimCandidate]) -> bool:
         """Whether the reasons for these victims still hold after the last, so that they held for each."""
         after = self._shortfall(candidate, request)
         if after is None or _what_lacks(after) != _what_lacks(before):
             return False
         return all(map(self._may_end, dict.fromkeys(map(_holder_of, freed))))
 
-    def _needed(self, candidate: Candidate, request: Request, chosen: list[VictimCandidate]) -> list[VictimCandidate]:
+    def _needed(self, candidate: Candidate, request: ResourceRequest, chosen: list[VictimCandidate]) -> list[VictimCandidate]:
         """Put back the victims that later ones have made unnecessary, and return the others, the last first."""
         needed = chosen[-1:]
         load = candidate.claimed + candidate.load_of(request)
@@ -383,7 +383,7 @@ class VictimPlanner:
                 target.claimed += target.load_of(request)
                 source.claimed = reduce(add, map(source.load_of, source.tasks), Load(self._state.kinds.zero))
 
-    def _has_leftover_room(self, candidate: Candidate, request: Request) -> bool:
+    def _has_leftover_room(self, candidate: Candidate, request: ResourceRequest) -> bool:
         """A request that the host has a task of already is known to meet the host's conditions."""
         if request.relations or request not in candidate.tasks or not self._could_hold(candidate, request):
             return False

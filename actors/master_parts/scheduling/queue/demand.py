@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.scheduling.matching import MatchingHosts
-from mesos_actor.actors.master_parts.scheduling.request import Need, Request
+from mesos_actor.actors.master_parts.scheduling.request import Need, ResourceRequest
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector, contains, count_fitting
 from mesos_actor.protocol.ids import AgentId, FrameworkId
 from mesos_actor.protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_SHAPES_PER_ROLE
@@ -118,7 +118,7 @@ class PendingDemand:
 
         self._kind_count = len(self._kinds.zero)
         self._requests = [
-            Request.of(
+            ResourceRequest.of(
                 demand,
                 self._kinds,
                 stay_us=stay_us,
@@ -130,7 +130,7 @@ class PendingDemand:
         ]
 
     @property
-    def requests(self) -> list[Request]:
+    def requests(self) -> list[ResourceRequest]:
         """One for each of `demands`."""
         if len(self._kinds.zero) != self._kind_count:
             self.use_preferences(self._preferences)

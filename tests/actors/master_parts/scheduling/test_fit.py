@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesos_actor.actors.constraints import site_of, with_constraints
-from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Load, Peers, Request, fit
+from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Load, Peers, ResourceRequest, fit
 from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.features.jobs.placement import HostPorts
 from mesos_actor.features.jobs.service.demands import ServiceDemands
@@ -71,7 +71,7 @@ KEYS = st.fixed_dictionaries(
 
 
 def count_by_fit(demand: Demand, host: DrawnHost, peers: list[DrawnHost]) -> int:
-    request = Request.of(demand)
+    request = ResourceRequest.of(demand)
     counted = Peers(request)
     for peer in peers:
         counted.add(peer.spec)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.master_parts.scheduling import Request
+from mesos_actor.actors.master_parts.scheduling import ResourceRequest
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
@@ -74,7 +74,7 @@ def test_a_fixed_port_has_one_holder_on_each_host(
 ) -> None:
     if is_master_blind:
         monkeypatch.setattr(AgentEntry, "unlisted_ports", lambda _: ((1, 65_535),))
-        monkeypatch.setattr(Request, "has_ports", False)
+        monkeypatch.setattr(ResourceRequest, "has_ports", False)
     sim = cluster(agents=2, resources=RESOURCES)
     sim.add_framework(lambda: Service(service_spec(WEB | {"instances": 3, "ports": {"http": fixed}})))
     sim.add_framework(lambda: Batch(batch_spec({"name": "b", "task": [WEB | {"ports": [fixed]}]})))

@@ -10,7 +10,7 @@ import pytest
 
 from mesos_actor.actors.master_parts.scheduling.preemption.candidates import Candidate, VictimCandidate
 from mesos_actor.actors.master_parts.scheduling.preemption.victims import Holder, VictimPlanner
-from mesos_actor.actors.master_parts.scheduling.request import Request
+from mesos_actor.actors.master_parts.scheduling.request import ResourceRequest
 from mesos_actor.actors.master_parts.sharing import preemption as efforts
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.agents import KillTask
@@ -23,7 +23,7 @@ from tests.simulation.checks.sharing_scene import preempted, running, set_quotas
 from tests.simulation.cluster.competing_teams import among_teams
 
 
-def one_at_a_time(planner: VictimPlanner, candidate: Candidate, request: Request) -> list[VictimCandidate] | None:
+def one_at_a_time(planner: VictimPlanner, candidate: Candidate, request: ResourceRequest) -> list[VictimCandidate] | None:
     """The definition of `VictimPlanner._choose`. It leaves the candidate and the quotas as they were."""
     chosen: list[VictimCandidate] = []
     for holding in candidate.holdings:
@@ -50,7 +50,7 @@ def one_at_a_time(planner: VictimPlanner, candidate: Candidate, request: Request
 def test_victims_are_the_same_as_when_chosen_one_at_a_time(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng, sizes, choose = random.Random(seed), list[int](), VictimPlanner._choose
 
-    def compared(planner: VictimPlanner, candidate: Candidate, request: Request) -> list[VictimCandidate] | None:
+    def compared(planner: VictimPlanner, candidate: Candidate, request: ResourceRequest) -> list[VictimCandidate] | None:
         expected = one_at_a_time(planner, candidate, request)
         found = choose(planner, candidate, request)
         assert found == expected

@@ -128,7 +128,7 @@ class Context:
 
     def send_at_once(self, to: Address, message: Message) -> None:
         """Like `send`, but works even while the disk is full. For messages that depend on no unsynced record, such as
-        orders to ports to free disk space."""
+        requests to ports to free disk space."""
         self.effects.append(SendAtOnce(to, message))
 
     def set_timer(self, name: str, delay_us: int) -> None:

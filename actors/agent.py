@@ -436,8 +436,8 @@ class Agent(Actor):
         self._parts.emit("registered", ctx, message)
         held = self.registration.confirmed_launches(sender, message)
         if self.conditions.blocking is None:  # otherwise they are reported as missing
-            for order in held:
-                self.tasks.run(ctx, order)
+            for request in held:
+                self.tasks.run(ctx, request)
         if not is_repeated:
             self.reports.resume(ctx)
             if self.conditions.all:
@@ -570,7 +570,7 @@ class Agent(Actor):
     @handles(RunTasks, sender=Sender.KEY_HOLDER)
     def on_run_tasks(self, ctx: Context, sender: Address, message: RunTasks) -> None:
         """Launch the tasks. If they come from an older leader, or from one that we have left, send a rejection."""
-        # After a pause of this process, the order can be handled before the timer that says the leader is lost.
+        # After a pause of this process, the request can be handled before the timer that says the leader is lost.
         self.registration.check_ping_deadline(ctx)
         problem = None
         if message.queued_indexes:
@@ -591,7 +591,7 @@ class Agent(Actor):
             ctx.warn("not_connected", sender=sender, order="RunTasks", term=message.term)
             self.tasks.refuse(ctx, sender, message, Reason.AGENT_DISCONNECTED)
         elif self.conditions.blocking is not None:
-            # The order was already in flight when the master learned of the condition.
+            # The request was already in flight when the master learned of the condition.
             text = f"The agent launches nothing now: {self.conditions.blocking.text}"
             self.tasks.refuse(ctx, sender, message, Reason.CONTAINER_LAUNCH_FAILED, text)
         else:

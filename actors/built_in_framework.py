@@ -123,13 +123,13 @@ class BuiltInFramework(Framework):
         """
         self._driving().update_info()
 
-    def send_order(self, order: SubmitJob | Teardown | SampleJob | PullImage | RequestStops | EditTemplates) -> None:
+    def send_request(self, request: SubmitJob | Teardown | SampleJob | PullImage | RequestStops | EditTemplates) -> None:
         """Submit a job or remove another framework, with this framework's rights. A cron job's scheduler does that.
 
         Args:
-            order: The message for the leader. It is sent at most once, and `on_operation` gets the result.
+            request: The message for the leader. It is sent at most once, and `on_operation` gets the result.
         """
-        self._driving().order(order)
+        self._driving().request(request)
 
     def request_demand(
         self, demands: Iterable[Demand], kept_rooms: Iterable[KeptRoom] = (), identities: Identities | None = None

@@ -21,7 +21,7 @@ Its main messages (protocol/messages/)
                 Acknowledge, Kill, Reconcile        Update
     agent       RegisterAgent, Pong                 Registered, Ping
                 Update                              RunTasks, KillTask, AcknowledgeUpdate
-    client      WhoLeads, Query, an order           Leader, QueryResult, OperationResult
+    client      WhoLeads, Query, a request          Leader, QueryResult, OperationResult
 
 Its states
 

@@ -64,7 +64,7 @@ def complete(history: list[Change], state: str, reason: str, message: str) -> bo
 
 def with_killer(message: str, principal: str) -> str:
     """The status message of a task that was killed by `principal` rather than by its framework."""
-    text = EVICTIONS.get(principal) or f"killed by the order of {principal!r}, not of its job"
+    text = EVICTIONS.get(principal) or f"killed at the request of {principal!r}, not of its job"
     return f"{message}; {text}" if message else text
 
 

@@ -38,7 +38,7 @@ RIGHTS = {
     "all": "everything, including changes of the access table",
 }
 """The rights that a rule can give, beyond the use of its roles and users."""
-ORDER_RIGHTS = {
+REQUEST_RIGHTS = {
     "CordonAgent": "hosts",
     "UncordonAgent": "hosts",
     "ChangeMaintenance": "hosts",
@@ -47,7 +47,7 @@ ORDER_RIGHTS = {
     "UpdateQuotas": "roles",
     "UpdateTimeLimit": "roles",
 }
-"""Class name of an order of `Sender.OPERATOR` -> the right that it needs. An order that is not listed needs `all`."""
+"""Class name of a request of `Sender.OPERATOR` -> the right that it needs. A request that is not listed needs `all`."""
 GROUP_PREFIX = "@"
 AGENT_USER = ":agent"
 """In a rule's users: the user of the agent's own process. No Unix user can have this name."""
@@ -301,12 +301,12 @@ class Access:
 
     # -- refusals, for the principal to read --------------------------------------------------------------------------
 
-    def order_error(self, principal: str, order: str) -> str | None:
-        """Why `principal` may not give the operator's order with this class name, or None."""
-        right = ORDER_RIGHTS.get(order, "all")
+    def request_error(self, principal: str, request: str) -> str | None:
+        """Why `principal` may not send the operator's request with this class name, or None."""
+        right = REQUEST_RIGHTS.get(request, "all")
         if self.has(principal, right):
             return None
-        return f"{order} needs the cluster's key or the right '{right}'; '{principal}' has neither"
+        return f"{request} needs the cluster's key or the right '{right}'; '{principal}' has neither"
 
     def roles_error(self, principal: str, roles: Iterable[str]) -> str | None:
         """Why `principal` may not use all of `roles`, or None."""

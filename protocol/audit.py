@@ -1,4 +1,4 @@
-"""The audit log's rules: the text of an order, and which lines are kept."""
+"""The audit log's rules: the text of a request, and which lines are kept."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ MAX_LINES = 20_000
 MAX_OWN_LINES = 2_000
 """Lines of one principal, so that no principal can evict those of another."""
 MAX_REFUSED_LINES = 200
-"""Refused orders among them, so that a principal cannot evict its own effective orders with refused ones."""
+"""Refused requests among them, so that a principal cannot evict its own effective requests with refused ones."""
 SUBMISSION_VERBS = ("Subscribe ", "SubmitJob ")
 CONTAINER_ENTRY_VERBS = ("StartExec ", "AttachContainer ", "StartForward ", "SignalContainer ")
 MAX_ROUTINE_LINES = 500
-"""Submissions among them, and separately requests to containers, so that daily work evicts no order."""
+"""Submissions among them, and separately requests to containers, so that daily work evicts no other request."""
 MAX_CHARS = 400
 """Longer texts are truncated."""
 MAX_ITEMS = 20
@@ -58,25 +58,25 @@ def shortened(text: str) -> str:
     return escaped if len(escaped) <= MAX_CHARS else f"{escaped[: MAX_CHARS - 3]}..."
 
 
-def order_text(order: Message) -> str:
-    """Describe an order by its class and the fields that are not empty. Bytes may be secret, so only their size is
+def request_text(request: Message) -> str:
+    """Describe a request by its class and the fields that are not empty. Bytes may be secret, so only their size is
     given."""
-    return f"{type(order).__name__} {_fields(order)}"
+    return f"{type(request).__name__} {_fields(request)}"
 
 
-def teams_text(order: ApplyTeams, before: AccessTable) -> str:
-    """Describe the order by what it changes in the access table. All teams would not fit in a line."""
-    after = order.teams.table
+def teams_text(request: ApplyTeams, before: AccessTable) -> str:
+    """Describe the request by what it changes in the access table. All teams would not fit in a line."""
+    after = request.teams.table
     old_entries = _entries_of(before)
     new_entries = _entries_of(after)
     fields = {
-        "dry_run": order.dry_run,
-        "force": order.force,
+        "dry_run": request.dry_run,
+        "force": request.force,
         "adds": tuple(sorted(new_entries - old_entries)),
         "removes": tuple(sorted(old_entries - new_entries)),
-        "quotas": order.teams.quotas,
-        "weights": order.teams.weights,
-        "time_limits": order.teams.time_limits,
+        "quotas": request.teams.quotas,
+        "weights": request.teams.weights,
+        "time_limits": request.teams.time_limits,
     }
     return " ".join(["ApplyTeams", *(f"{name}={_text(value)}" for name, value in fields.items() if value)])
 
@@ -93,7 +93,7 @@ def _entries_of(table: AccessTable) -> set[str]:
 
 
 def served(principal: str, source: str, text: str, refusal: str = "") -> OrderServed:
-    """Return a port's report of the order described by `text`. `refusal` is empty if the order was carried out."""
+    """Return a port's report of the request described by `text`. `refusal` is empty if the request was carried out."""
     return OrderServed(principal, shortened(source), shortened(text), shortened(refusal) or OK)
 
 

@@ -35,7 +35,7 @@ DELEGATED = frozenset(
     )
     for name in names.split()
 )
-"""The messages that run and follow work, by class name. None is an operator's order, a master's or an agent's."""
+"""The messages that run and follow work, by class name. None is an operator's request, a master's or an agent's."""
 
 
 def key_principal(user: str, roles: Sequence[str]) -> Principal:

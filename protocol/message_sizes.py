@@ -19,13 +19,13 @@ MAX_TASKS_PER_ACCEPT = 1_000
 """Limit on tasks per `Accept` of the built-in frameworks; the remaining resources are offered again shortly. The master
 accepts more, in portions: see actors/master_parts/launches.py."""
 
-MAX_ORDER_BYTES = (16 << 20) - (64 << 10)
+MAX_REQUEST_BYTES = (16 << 20) - (64 << 10)
 """Size limit of all other messages; leaves room for the envelope and for data that the master adds."""
 
 _encoder = msgspec.msgpack.Encoder()
 
 
-def encoded(call: str, message: Message, most: int = MAX_ORDER_BYTES) -> bytes:
+def encoded(call: str, message: Message, most: int = MAX_REQUEST_BYTES) -> bytes:
     """Encode `message`. Raises LocalError, prefixed with `call`, if it is too long, cannot be encoded, or could not be
     decoded because a field has the wrong type or exceeds its limit (protocol/messages/bounds.py)."""
     try:

@@ -42,22 +42,22 @@ class Decision(NamedTuple):
     containers: tuple[ContainerId, ...] = ()
 
 
-def wanted_room(order: MakeRoom, free: int) -> int:
-    """Return how much shall be free after the order, in the order's unit.
+def wanted_room(request: MakeRoom, free: int) -> int:
+    """Return how much shall be free after the request, in the request's unit.
 
     A failed launch cannot say how much it needs, only that `free` was too little. So each failure doubles the room.
     """
-    return min(order.wanted, 2 * free) if order.is_for_launch else order.wanted
+    return min(request.wanted, 2 * free) if request.is_for_launch else request.wanted
 
 
 def decide_what_goes(
-    order: MakeRoom,
+    request: MakeRoom,
     missing: int,
     has_caches: bool,
     ended: Sequence[ContainerId],
     size_of: Callable[[ContainerId], int],
 ) -> Decision:
-    """Decide how to free `missing` bytes, or inodes if the order counts those.
+    """Decide how to free `missing` bytes, or inodes if the request counts those.
 
     `has_caches`: the caches may still hold something unused. `ended` are the sandboxes that are not in use, oldest
     first. `size_of` is asked about as few of them as possible, since measuring is slow.
@@ -67,14 +67,14 @@ def decide_what_goes(
     if has_caches:
         return Decision(Action.SHRINK_CACHES)
 
-    unfetched = set(order.unfetched)
+    unfetched = set(request.unfetched)
     old = _oldest_holding(missing, (name for name in ended if name not in unfetched), size_of)
     if sum(old.values()) * MIN_FREED_SHARE >= missing:
         return Decision(Action.REMOVE_SANDBOXES, _without_needless(old, missing))
-    if order.excesses is None:
+    if request.excesses is None:
         return Decision(Action.NOTHING)
 
-    writer, excess = max(order.excesses, key=lambda pair: pair[1], default=(ContainerId(""), 0))
+    writer, excess = max(request.excesses, key=lambda pair: pair[1], default=(ContainerId(""), 0))
     results = [name for name in ended if name in unfetched]
     held = sum(_oldest_holding(max(missing, excess), results, size_of).values())
     still_missing = missing - sum(old.values())

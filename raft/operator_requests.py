@@ -38,7 +38,7 @@ MAX_TRANSFERS = 100
 """Operators that wait for a transfer; more are refused."""
 
 
-class Order(NamedTuple):
+class Request(NamedTuple):
     """A request, with what the audit log says of it."""
 
     sender: Address
@@ -53,7 +53,7 @@ class _Export:
         self.index = index
         self.text = bytearray()
         self.is_complete = False
-        self.readers: dict[OperationId, Order] = {}
+        self.readers: dict[OperationId, Request] = {}
         """Those who have had to wait for it. Their retries get this state, because a newer one would take as long."""
         self._steps = encode_in_steps(records, index, term, now_us, self.text)
 
@@ -76,9 +76,9 @@ class OperatorRequests:
         #: index -> the registry export at that index
         self._exports: dict[int, _Export] = {}
         #: operation -> requester
-        self._readers: dict[OperationId, Order] = {}
+        self._readers: dict[OperationId, Request] = {}
         #: operation -> (requester, our term at the request)
-        self._transfers: dict[OperationId, tuple[Order, int]] = {}
+        self._transfers: dict[OperationId, tuple[Request, int]] = {}
 
     def describe(self, message: DescribeMember, leader: Address, now_s: float, room: DiskStatus) -> MemberDescription:
         """Report this replica's status."""
@@ -131,24 +131,24 @@ class OperatorRequests:
         try:
             if isinstance(message, TransferLeadership):
                 text = f"TransferLeadership from={name}" + (f" to={message.to}" if message.to else "")
-                self._transfer(Order(sender, principal, text), message, leader)
+                self._transfer(Request(sender, principal, text), message, leader)
             else:
-                self._read(Order(sender, principal, "ReadRegistry"), message, leader)
+                self._read(Request(sender, principal, "ReadRegistry"), message, leader)
         except InvalidInput as error:
             self._outlet.send(
                 sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=str(error))
             )
 
-    def _audit(self, order: Order, refusal: str = "") -> None:
-        self._outlet.send(self._master, served(order.principal, node_of(order.sender), order.text, refusal))
+    def _audit(self, request: Request, refusal: str = "") -> None:
+        self._outlet.send(self._master, served(request.principal, node_of(request.sender), request.text, refusal))
 
     # -- leadership transfer ------------------------------------------------------------------------------------------
 
-    def _transfer(self, order: Order, message: TransferLeadership, leader: Address) -> None:
+    def _transfer(self, request: Request, message: TransferLeadership, leader: Address) -> None:
         """Start a transfer. The answer is sent when this replica stops leading or the transfer times out."""
         if not self._replica.engine.leads:
             text = "This master does not lead; ask the leader"
-            self._refuse(order.sender, message.operation_id, "not-leading", text, leader)
+            self._refuse(request.sender, message.operation_id, "not-leading", text, leader)
             return
         refusal = (
             f"{MAX_TRANSFERS} operators wait already"
@@ -157,11 +157,11 @@ class OperatorRequests:
         )
         if refusal:
             self._outlet.send(
-                order.sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=refusal)
+                request.sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=refusal)
             )
-            self._audit(order, f"invalid: {refusal}")
+            self._audit(request, f"invalid: {refusal}")
         else:
-            self._transfers[message.operation_id] = (order, self._replica.engine.term)
+            self._transfers[message.operation_id] = (request, self._replica.engine.term)
 
     # -- adding and removing masters ----------------------------------------------------------------------------------
 
@@ -172,7 +172,7 @@ class OperatorRequests:
         if not replica.engine.leads:
             self._refuse(sender, message.operation_id, "not-leading", "This master does not lead", leader)
             return
-        order = Order(sender, principal, f"ChangeMasters {'add' if message.adds else 'remove'}={message.name}")
+        request = Request(sender, principal, f"ChangeMasters {'add' if message.adds else 'remove'}={message.name}")
         replica.now_s = self._outlet.now_us() / 1_000_000
         last_index = replica.journal.last_index
         try:
@@ -180,17 +180,17 @@ class OperatorRequests:
         except InvalidInput as error:
             reason = "invalid"
             text = str(error)
-            self._audit(order, f"invalid: {text}")
+            self._audit(request, f"invalid: {text}")
         if replica.journal.last_index != last_index:
-            self._audit(order)
+            self._audit(request)
         self._outlet.send(sender, OperationResult(message.operation_id, ok=False, reason=reason, text=text))
 
     # -- reading ------------------------------------------------------------------------------------------------------
 
-    def _read(self, order: Order, message: ReadRegistry, leader: Address) -> None:
+    def _read(self, request: Request, message: ReadRegistry, leader: Address) -> None:
         """Send the requested piece. A leader sends the first piece only after confirming that it still leads."""
         replica = self._replica
-        sender = order.sender
+        sender = request.sender
         if message.index:
             export = self._exports.get(message.index)
             if export is None or not export.is_complete:
@@ -201,9 +201,9 @@ class OperatorRequests:
             text = "This master knows of no cluster yet: it waits for the others; see: mesos-actor masters"
             self._refuse(sender, message.operation_id, "unavailable", text)
         elif message.stale:
-            self._serve_reader(order, message.operation_id)
+            self._serve_reader(request, message.operation_id)
         elif len(self._readers) < MAX_READERS and replica.leadership.read(message.operation_id):
-            self._readers[message.operation_id] = order
+            self._readers[message.operation_id] = request
         else:
             text = "This master does not lead; ask the leader, or this master with --stale"
             self._refuse(sender, message.operation_id, "not-leading", text, leader)
@@ -221,26 +221,26 @@ class OperatorRequests:
             if reader is not None:
                 self._serve_reader(reader, OperationId(token))
         if self._readers and not replica.engine.leads:
-            for operation_id, order in self._readers.items():
-                self._refuse(order.sender, operation_id, "not-leading", "This master no longer leads; ask again")
+            for operation_id, request in self._readers.items():
+                self._refuse(request.sender, operation_id, "not-leading", "This master no longer leads; ask again")
             self._readers.clear()
-        for operation_id, (order, term) in list(self._transfers.items()):
+        for operation_id, (request, term) in list(self._transfers.items()):
             leads = replica.engine.leads and replica.engine.term == term
             if not leads or not replica.leadership.transferring:
                 text = "" if not leads else "The other master did not take over in time; this master still leads"
                 self._outlet.send(
-                    order.sender, OperationResult(operation_id, not leads, "unavailable" if leads else "", text)
+                    request.sender, OperationResult(operation_id, not leads, "unavailable" if leads else "", text)
                 )
-                self._audit(order, text and f"unavailable: {text}")
+                self._audit(request, text and f"unavailable: {text}")
                 del self._transfers[operation_id]
 
-    def _serve_reader(self, order: Order, operation_id: OperationId) -> None:
-        retried = (export for export in self._exports.values() if export.readers.get(operation_id) == order)
+    def _serve_reader(self, request: Request, operation_id: OperationId) -> None:
+        retried = (export for export in self._exports.values() if export.readers.get(operation_id) == request)
         export = next(retried, None) or self._current_export()
         if export.is_complete:
-            self._send_first_piece(order, operation_id, export)
+            self._send_first_piece(request, operation_id, export)
         elif len(export.readers) < MAX_READERS:  # the others ask again
-            export.readers[operation_id] = order
+            export.readers[operation_id] = request
 
     def _current_export(self) -> _Export:
         """Return the export of the applied state, after beginning it if needed."""
@@ -261,13 +261,13 @@ class OperatorRequests:
         if not export.is_complete:
             self._outlet.call_later(STEP_PAUSE_US, lambda: self._continue(export))
             return
-        for operation_id, order in export.readers.items():
-            self._send_first_piece(order, operation_id, export)
+        for operation_id, request in export.readers.items():
+            self._send_first_piece(request, operation_id, export)
 
-    def _send_first_piece(self, order: Order, operation_id: OperationId, export: _Export) -> None:
-        self._send_piece(order.sender, operation_id, export, 0)
+    def _send_first_piece(self, request: Request, operation_id: OperationId, export: _Export) -> None:
+        self._send_piece(request.sender, operation_id, export, 0)
         # An audit line would change the registry that was read, so the copies of two masters could never be equal.
-        self._outlet.log("registry_read", principal=order.principal, source=node_of(order.sender))
+        self._outlet.log("registry_read", principal=request.principal, source=node_of(request.sender))
 
     def _send_piece(self, sender: Address, operation_id: OperationId, export: _Export, offset: int) -> None:
         leader = self._replica.engine.leader

@@ -700,7 +700,7 @@ def _append_audit(state: RegistryState, _cluster: ClusterRecord, command: Append
         changed.append(AuditRecord(largest.principal, largest.lines[surplus:]))
         state.put(changed[-1])
 
-    # Otherwise every principal that has ever given an order would keep a record.
+    # Otherwise every principal that has ever sent a request would keep a record.
     removed = tuple(state.drop(record) for record in changed if not record.lines)
     return Applied(tuple(record for record in changed if record.principal in records), removed)
 

@@ -47,7 +47,7 @@ from mesos_actor.transport.security import ASK_FOR_INVITATION, Keys
 if TYPE_CHECKING:
     from mesos_actor.protocol.flow import Flows
     from mesos_actor.protocol.messages.access import Join
-    from mesos_actor.protocol.messages.clients import Order, ResolveImage
+    from mesos_actor.protocol.messages.clients import ChangeRequest, ResolveImage
     from mesos_actor.protocol.messages.containers import FindRemovals, ListFiles, ReadFile
     from mesos_actor.protocol.messages.history import QueryHistory
     from mesos_actor.protocol.messages.jobs import ReadJob, SubmitJob
@@ -98,7 +98,7 @@ def new_id() -> OperationId:
 class Client:
     """An asyncio client for a cluster. Any master's address is enough.
 
-    Use `async with Client(masters, keys) as client:`, then call `query`, `order` or `ask`.
+    Use `async with Client(masters, keys) as client:`, then call `query`, `request` or `ask`.
     """
 
     def __init__(
@@ -245,7 +245,7 @@ class Client:
         """Let this time pass, with or without an asyncio loop."""
         await self._channel.sleep(seconds)
 
-    async def order(self, message: Order | SubmitJob | ReadJob | Join | ResolveImage | SendWorkdir) -> OperationResult:
+    async def request(self, message: ChangeRequest | SubmitJob | ReadJob | Join | ResolveImage | SendWorkdir) -> OperationResult:
         """Run an operation and return its result. Raises InvalidInput with the reason if it is refused, Unavailable if
         it may be retried later. A submission waits for a leader that is behind."""
         try:
@@ -256,7 +256,7 @@ class Client:
             advice = "before you submit it again, look for it with: mesos-actor jobs --all --mine"
             raise Unanswered(f"{error}. The job may exist all the same; {advice}") from None
         if not isinstance(answer, OperationResult):
-            raise MesosActorError(f"the master answered an order with {type(answer).__name__}")
+            raise MesosActorError(f"the master answered a request with {type(answer).__name__}")
         if not answer.ok:
             raise refusal_error(answer.reason, answer.text)
         return answer

@@ -15,7 +15,7 @@ from mesos_actor.protocol.ids import OperationId
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from mesos_actor.protocol.messages.clients import Order
+    from mesos_actor.protocol.messages.clients import ChangeRequest
     from mesos_actor.protocol.messages.scheduler import OperationResult
     from mesos_actor.protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
     from mesos_actor.protocol.rows.explanations import Explanation
@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 
 def new_id() -> OperationId:
-    """Return an operation id for `Connection.order`. Unlike `client.new_id`, this does not load the client."""
+    """Return an operation id for `Connection.request`. Unlike `client.new_id`, this does not load the client."""
     return OperationId(os.urandom(12).hex())
 
 
@@ -88,9 +88,9 @@ class Connection(NamedTuple):
         """Return all rows of a query; see `Client.query`."""
         return self.ask(lambda client: client.query(what, match))
 
-    def order(self, message: Order) -> OperationResult:
-        """Run an operation and return its result; see `Client.order`."""
-        return self.ask(lambda client: client.order(message))
+    def request(self, message: ChangeRequest) -> OperationResult:
+        """Run an operation and return its result; see `Client.request`."""
+        return self.ask(lambda client: client.request(message))
 
 
 def _is_in_loop() -> bool:

@@ -20,7 +20,7 @@ from mesos_actor.simulation.checks import (
     history,
     hosts,
     jobs,
-    orders,
+    requests,
     pools,
     sharing,
     tasks,
@@ -49,7 +49,7 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = tuple(
     for module in (
         base,
         tasks,
-        orders,
+        requests,
         replicas,
         history,
         hosts,
@@ -154,5 +154,5 @@ def cluster(
     return sim
 
 
-def _draw_faults(sim: SimCluster, order: RandomFaults) -> None:
-    Nemesis(sim, order).start()
+def _draw_faults(sim: SimCluster, request: RandomFaults) -> None:
+    Nemesis(sim, request).start()

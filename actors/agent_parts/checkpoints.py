@@ -311,7 +311,7 @@ class Checkpoints:
     # -- the leader's steps
 
     @on_event("vacating")
-    def on_vacating(self, ctx: Context, _order: object) -> None:
+    def on_vacating(self, ctx: Context, _request: object) -> None:
         if self._records:
             self.tend(ctx)
 

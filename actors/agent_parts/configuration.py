@@ -115,7 +115,7 @@ class Configuration:
     # -- before the launch ------------------------------------------------------------------------------------------
 
     def hold(self, ctx: Context, run: TaskRun, launch: LaunchContainer, group: Sequence[Task]) -> None:
-        """Send `launch` when all is ready for it. `group` are the tasks that were ordered with it."""
+        """Send `launch` when all is ready for it. `group` are the tasks that were requested with it."""
         steps = [member.task_id for member in group if member.init and member.group == run.task.group]
         after = set(steps[: steps.index(run.task.task_id)] if run.task.task_id in steps else steps)
         services = variables.services_in_templates(launch.command) | dict.fromkeys(_in_variables(run.task), True)

@@ -1,8 +1,8 @@
 """Disk pressure: while the disk of its work directory is full, the agent frees space and accepts no new tasks.
 
 The port `sandbox` decides what goes (protocol/retention.py). It is first asked without the sizes of the running tasks,
-which take long to measure. If no sandbox can go, the tasks are measured, and the port is asked again. Orders to the
-ports do not wait for the agent's pending writes, because those writes need the space that the orders free.
+which take long to measure. If no sandbox can go, the tasks are measured, and the port is asked again. Requests to the
+ports do not wait for the agent's pending writes, because those writes need the space that the requests free.
 
 A launch can run out of space on a disk that does not count as full. Then the port is asked as well, and if it has made
 room, the task is reported as dropped, so that its job launches it again.
@@ -69,8 +69,8 @@ class DiskPressure:
         self._on_removed = on_removed
         self._report_failure = report_failure
         self._unfetched = unfetched
-        #: The order that the port has not answered yet.
-        self._order: MakeRoom | None = None
+        #: The request that the port has not answered yet.
+        self._request: MakeRoom | None = None
         #: The container that is being terminated to free space.
         self._ending: tuple[FrameworkId, ContainerId] | None = None
         self._is_measuring = False
@@ -105,7 +105,7 @@ class DiskPressure:
 
     def _take_next_step(self, ctx: Context) -> None:
         is_killing = self._ending is not None and self._ending[1] in self._workload.containers
-        if is_killing or self._order is not None or self._is_measuring or ctx.now_us < self._not_before_us:
+        if is_killing or self._request is not None or self._is_measuring or ctx.now_us < self._not_before_us:
             return
 
         if self._must_measure:
@@ -114,48 +114,48 @@ class DiskPressure:
             ctx.send_at_once(DISK, MeasureSandboxes(sandboxes))
             return
 
-        order = self._order_for_full_disk()
+        request = self._request_for_full_disk()
         if self._ending is not None and self._ending[1] not in self._workload.sandboxes_in_use():
-            order = replace(order, discard=(self._ending,))
+            request = replace(request, discard=(self._ending,))
         self._ending = None
-        self._send(ctx, order)
+        self._send(ctx, request)
 
-    def _order_for_full_disk(self) -> MakeRoom:
+    def _request_for_full_disk(self) -> MakeRoom:
         if self.space.lacking == "inodes":
             return MakeRoom(self.space.free_inodes + self.space.missing_inodes, counts_inodes=True)
         return MakeRoom(self.space.free_bytes + self.space.missing_bytes)
 
-    def _send(self, ctx: Context, order: MakeRoom) -> None:
-        self._order = replace(order, keep=self._workload.sandboxes_in_use(), unfetched=self._unfetched())
-        ctx.send_at_once(SANDBOX, self._order)
+    def _send(self, ctx: Context, request: MakeRoom) -> None:
+        self._request = replace(request, keep=self._workload.sandboxes_in_use(), unfetched=self._unfetched())
+        ctx.send_at_once(SANDBOX, self._request)
 
     @handles(SandboxSizes, sender=Sender.PORT)
     def on_sizes(self, ctx: Context, _sender: Address, message: SandboxSizes) -> None:
         """Ask the port again, now with the running tasks, if the disk is still full."""
         was_measuring, self._is_measuring = self._is_measuring, False
-        if not was_measuring or not self.full or self._order is not None:
+        if not was_measuring or not self.full or self._request is not None:
             return
 
-        order = self._order_for_full_disk()
+        request = self._request_for_full_disk()
         self._sizes = {size.container_id: size for size in message.sizes}
         excesses = tuple(
-            (name, size.inodes if order.counts_inodes else size.used_bytes - self._requested_bytes(name))
+            (name, size.inodes if request.counts_inodes else size.used_bytes - self._requested_bytes(name))
             for name, size in self._sizes.items()
             if name in self._workload.containers
         )
-        self._send(ctx, replace(order, excesses=excesses))
+        self._send(ctx, replace(request, excesses=excesses))
 
     @handles(RoomMade, sender=Sender.PORT)
     def on_room_made(self, ctx: Context, _sender: Address, message: RoomMade) -> None:
         """The port has done what it could. The next DiskSpace shows whether that was enough."""
         self._on_removed(ctx, message.removed)
-        order, self._order = self._order, None
-        if order is None:  # the agent has restarted since
+        request, self._request = self._request, None
+        if request is None:  # the agent has restarted since
             return
 
         if message.has_freed:
             self._freed_us = ctx.now_us
-        if order.is_for_launch:
+        if request.is_for_launch:
             self._end_failed_fetches(ctx)
             ctx.send_at_once(DISK, LookAtDisk())
             return
@@ -164,7 +164,7 @@ class DiskPressure:
         self._must_measure = not (message.removed or message.to_kill)
         if self.full and message.to_kill in self._workload.containers and message.to_kill in self._sizes:
             self._kill(ctx, self._sizes[message.to_kill])
-        elif self.full and self._must_measure and order.excesses is not None:
+        elif self.full and self._must_measure and request.excesses is not None:
             self._not_before_us = ctx.now_us + MEASURE_AGAIN_US
             text = f"{self.space.text}; the tasks use little of this disk: free some space"
             self._conditions.report(ctx, CONDITION, text, blocks_launches=True)
@@ -205,7 +205,7 @@ class DiskPressure:
             self._report_failure(ctx, failure)
 
         self._launch_needs_room = True
-        if self._order is None:
+        if self._request is None:
             self._ask_for_launch(ctx)
 
     def _ask_for_launch(self, ctx: Context) -> None:

@@ -37,7 +37,7 @@ class ExecAudit:
         request: StartExec | AttachContainer | StartForward | SignalContainer,
         refusal: str = "",
     ) -> None:
-        """Report a request from the address `source`. An executor's requests to its own container are no orders."""
+        """Report a request from the address `source`. An executor's requests to its own container are not audited."""
         if not self._workload.access.enforced or principal.startswith("executor:"):
             return
         text = f"{type(request).__name__} container_id={request.container_id[:100]}"

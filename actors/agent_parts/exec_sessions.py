@@ -258,10 +258,10 @@ class ExecSessions:
         if nested_id and runs_in_engine(launch.command.container, self._settings.image_types):
             text = "the task runs in Docker Engine, which has no nested containers; use a session"
             raise ExecRefused("unsupported", text)
-        order = _order_for(request, entry, launch, nested_id)
-        session = ExecSession(principal, account, entry.container_id, type(order))
+        port_request = _request_for(request, entry, launch, nested_id)
+        session = ExecSession(principal, account, entry.container_id, type(port_request))
         session.run = entry if isinstance(entry, TaskRun) else None
-        session.is_of_a_person = isinstance(order, SpawnExec) and order.is_of_a_person
+        session.is_of_a_person = isinstance(port_request, SpawnExec) and port_request.is_of_a_person
         session.has_missed_stop = bool(self._stop_cause(session))
         if isinstance(request, StartExec) and request.is_step and self._has_room_for_step(entry):
             session.is_step = True
@@ -274,7 +274,7 @@ class ExecSessions:
         self._workload.note_traffic(session.container_id, ctx.now_us)
         self.audit.note(ctx, principal, source, request)
         ctx.log(_EVENTS[session.kind], principal=principal, container=request.container_id, session=request.session)
-        self._ask(ctx, session, order, then)
+        self._ask(ctx, session, port_request, then)
         return session
 
     def _start_forward(self, ctx: Context, source: str, request: StartForward, then: OnResult) -> None:
@@ -578,7 +578,7 @@ class ExecSessions:
             on_end(ctx, result)
 
 
-def _order_for(request: Start, entry: TaskRun | Executor, launch: LaunchContainer, nested_id: str) -> Opening:
+def _request_for(request: Start, entry: TaskRun | Executor, launch: LaunchContainer, nested_id: str) -> Opening:
     """Return what the port `exec` is to do. Raises ExecRefused."""
     if isinstance(request, StartExec):
         launch = _with_command(launch, request.command)

@@ -190,11 +190,11 @@ class Executors:
     # -- launch -----------------------------------------------------------------------------------------------------
 
     def find_or_launch(
-        self, ctx: Context, framework: HostedFramework, order: RunTasks, info: ExecutorInfo, first_task: Resources
+        self, ctx: Context, framework: HostedFramework, request: RunTasks, info: ExecutorInfo, first_task: Resources
     ) -> Executor | str:
         """Return the executor for a new task, or the reason why there is none. Launches its container if needed."""
         executor = framework.executors.get(info.executor_id)
-        role = order.role
+        role = request.role
         if executor is None:
             if self._workload.is_full_for(framework.info.principal, self._settings.max_executors, executors=True):
                 return f"The agent runs {self._workload.executor_count} executors already (max_executors)"
@@ -216,7 +216,7 @@ class Executors:
                 launch = self._resources.bind(launch)
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
-            launch = with_access(launch, self._workload.access, framework.info.principal, role, order.secrets)
+            launch = with_access(launch, self._workload.access, framework.info.principal, role, request.secrets)
             executor.requested_size = size_of(executor, self._workload, self._settings, ctx.node)
             launch = with_size(launch, executor.requested_size)
             launch = replace(launch, principal=framework.info.principal, lease=self._registration.lease)
@@ -267,7 +267,7 @@ class Executors:
 
     @timer(RECONCILE_TIMER)
     def on_reconcile_timer(self, ctx: Context, name: str) -> None:
-        """Reconcile with the executor: it registers again, and then receives the orders that it missed."""
+        """Reconcile with the executor: it registers again, and then receives the requests that it missed."""
         executor = self._workload.containers.get(ContainerId(name))
         if not isinstance(executor, Executor):
             return
@@ -287,7 +287,7 @@ class Executors:
 
     @handles(RegisterExecutor, sender=Sender.NEW_EXECUTOR)
     def on_register(self, ctx: Context, sender: Address, message: RegisterExecutor) -> None:
-        """Register or re-register an executor: accept its pending updates and resend the orders that it missed."""
+        """Register or re-register an executor: accept its pending updates and resend the requests that it missed."""
         executor = self._workload.executor(message.framework_id, message.executor_id)
         if executor is None or executor.container_id != message.container_id or executor.stopping:
             ctx.warn("unknown_executor", sender=sender, executor=message.executor_id, container=message.container_id)

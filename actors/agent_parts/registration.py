@@ -18,7 +18,7 @@ from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.ids import Address, AgentId, Node, Term, address, local, node_of
 from mesos_actor.protocol.known_masters import KnownMasters
 from mesos_actor.protocol.location import known
-from mesos_actor.protocol.message_sizes import MAX_ORDER_BYTES
+from mesos_actor.protocol.message_sizes import MAX_REQUEST_BYTES
 from mesos_actor.protocol.messages.agents import (
     NoteRelease,
     Ping,
@@ -79,7 +79,7 @@ class Registration:
         masters: KnownMasters | None = None,
     ) -> None:
         self.identity = AgentIdentityRecord("")
-        #: The newest term seen; orders of an older one are refused.
+        #: The newest term seen; requests of an older one are refused.
         self.term = Term(0)
         self.master = Address("")
         self.node = Node("")
@@ -108,7 +108,7 @@ class Registration:
         self._recovery_us = 0
         #: Whether NEW_AGENT_TIMEOUT_US applies to the latest request.
         self._has_new_agent_timeout = False
-        #: (sender, order) of launches that wait for the registration reply
+        #: (sender, request) of launches that wait for the registration reply
         self._queued_launches: list[tuple[Address, RunTasks]] = []
         #: The latest RegisterAgent, encoded, while it is sent in parts; and how much of it has been sent.
         self._encoded = b""
@@ -143,19 +143,19 @@ class Registration:
             ctx.persist(IDENTITY_KEY, self.identity)
         self.term = self.identity.term
 
-    def leader(self, ctx: Context, sender: Address, order: Message) -> Address | None:
-        """Return the sender if it is the master that this agent registered with, and the order's term (if any) is not
+    def leader(self, ctx: Context, sender: Address, request: Message) -> Address | None:
+        """Return the sender if it is the master that this agent registered with, and the request's term (if any) is not
         stale. Other senders are logged."""
         if sender != self.master or ctx.principal not in TRUSTED:
             ctx.warn("not_from_master", sender=sender, principal=ctx.principal, master=self.master)
             return None
-        term: Term | None = getattr(order, "term", None)
+        term: Term | None = getattr(request, "term", None)
         if term is not None:
             if term < self.term:
                 ctx.warn("stale_term", sender=sender, term=term, newest_term=self.term)
                 return None
             self.term = term
-        self._streams.task_number = max(self._streams.task_number, getattr(order, "task_number", 0))
+        self._streams.task_number = max(self._streams.task_number, getattr(request, "task_number", 0))
         return sender
 
     def candidate(self, ctx: Context, sender: Address, message: Message) -> Address | None:
@@ -170,20 +170,20 @@ class Registration:
             ctx.warn("not_from_master", sender=sender, principal=ctx.principal, master=self.master)
         return None
 
-    def queue_launch(self, ctx: Context, sender: Address, order: RunTasks) -> bool:
+    def queue_launch(self, ctx: Context, sender: Address, request: RunTasks) -> bool:
         """Queue a launch from the master that we are registering with. False for other senders, or a full queue.
 
         That master accepted an earlier registration attempt and has offered our resources. Nothing is launched before
         it replies to the latest attempt, because the tasks reported in that attempt must stay accurate.
         """
-        if self.connected or not self._has_sent_request or sender != self._search.current or order.term < self.term:
+        if self.connected or not self._has_sent_request or sender != self._search.current or request.term < self.term:
             return False
-        if ctx.principal not in TRUSTED or not order.tasks:
+        if ctx.principal not in TRUSTED or not request.tasks:
             return False
-        if sum([len(held.tasks) for _, held in self._queued_launches]) + len(order.tasks) > MAX_QUEUED_TASKS:
+        if sum([len(held.tasks) for _, held in self._queued_launches]) + len(request.tasks) > MAX_QUEUED_TASKS:
             return False
-        self._queued_launches.append((sender, order))
-        ctx.log("order_held", sender=sender, framework=order.framework_id, tasks=len(order.tasks))
+        self._queued_launches.append((sender, request))
+        ctx.log("order_held", sender=sender, framework=request.framework_id, tasks=len(request.tasks))
         return True
 
     def confirmed_launches(self, sender: Address, message: Registered) -> list[RunTasks]:
@@ -191,14 +191,14 @@ class Registration:
         dropped tasks that the registration did not list. What an array has queued is then reported as missing."""
         held, self._queued_launches = self._queued_launches, []
         launched = frozenset(message.launched)
-        orders = []
-        for who, order in held:
-            tasks = tuple([task for task in order.tasks if (order.framework_id, task.task_id) in launched])
-            if tasks and tasks[0].group and len(tasks) < len(order.tasks):
+        requests = []
+        for who, request in held:
+            tasks = tuple([task for task in request.tasks if (request.framework_id, task.task_id) in launched])
+            if tasks and tasks[0].group and len(tasks) < len(request.tasks):
                 continue  # a task group starts whole or not at all
-            if tasks and (who, order.term) == (sender, message.term):
-                orders.append(msgspec.structs.replace(order, tasks=tasks, queued_indexes=()))
-        return orders
+            if tasks and (who, request.term) == (sender, message.term):
+                requests.append(msgspec.structs.replace(request, tasks=tasks, queued_indexes=()))
+        return requests
 
     def is_stale(self, ctx: Context, term: Term) -> bool:
         """Whether the message comes from a master with an older term than one seen before."""
@@ -238,7 +238,7 @@ class Registration:
         request = msgspec.structs.replace(request, attempt=self.attempt, term=self.term)
         self._encoded = msgspec.msgpack.encode(request)
         self._sent_bytes = 0
-        if len(self._encoded) > MAX_ORDER_BYTES:
+        if len(self._encoded) > MAX_REQUEST_BYTES:
             self._send_part(ctx)
         else:
             self._encoded = b""
@@ -421,7 +421,7 @@ class Registration:
 
     def check_ping_deadline(self, ctx: Context) -> None:
         """Register again if the ping timer is overdue. An agent that has stood still reads old messages before its
-        timers fire, and the tasks that these order may have run elsewhere since."""
+        timers fire, and the tasks that these ask for may have run elsewhere since."""
         if ctx.now_us > self._ping_due_us:
             self.on_ping_timer(ctx)
 
@@ -442,12 +442,12 @@ class Registration:
             self.find_leader(ctx, at_once=False)
         elif self._has_sent_request and node == node_of(self._search.current):
             self._search.lost()
-            self._queued_launches.clear()  # later orders may have been lost
+            self._queued_launches.clear()  # later requests may have been lost
             pause_us = self._recovery_us or min(self._backoff_us.wait, MAX_REDIAL_US)
             ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(pause_us + 1))
 
     def disconnect(self, ctx: Context) -> None:
-        """Disconnect, and accept no more orders from any master."""
+        """Disconnect, and accept no more requests from any master."""
         self.connected = self.is_searching = self._has_sent_request = False
         self._queued_launches.clear()
         self.master = Address("")

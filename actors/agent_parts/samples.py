@@ -28,7 +28,7 @@ CPU_TIMER = "cpu-sample:"
 
 
 class _CpuSample(msgspec.Struct, frozen=True):
-    order: SampleTask
+    request: SampleTask
     first: Usage
 
 
@@ -43,69 +43,69 @@ class Samples:
         self._cpu_samples: dict[str, _CpuSample] = {}
 
     @handles(SampleTask, sender=Sender.LEADER)
-    def on_sample(self, ctx: Context, sender: Address, order: SampleTask) -> None:
+    def on_sample(self, ctx: Context, sender: Address, request: SampleTask) -> None:
         self._leader = sender
-        run = self._workload.containers.get(order.container_id)
-        problem = gauge_error(order.gauge)
+        run = self._workload.containers.get(request.container_id)
+        problem = gauge_error(request.gauge)
         if problem or not isinstance(run, TaskRun) or not run.pid:
-            self._fail(ctx, order, problem or "the task is not a running command")
-        elif order.gauge.check.kind == CPU:
-            self._measure(ctx, order, None)
+            self._fail(ctx, request, problem or "the task is not a running command")
+        elif request.gauge.check.kind == CPU:
+            self._measure(ctx, request, None)
         else:
             try:
-                ctx.send(CHECKS, self._probe_order(order, run))
+                ctx.send(CHECKS, self._probe_request(request, run))
             except InvalidInput as error:
-                self._fail(ctx, order, str(error))
+                self._fail(ctx, request, str(error))
 
     @handles(TaskSampled, sender=Sender.PORT)
     def on_sampled(self, ctx: Context, _sender: Address, sample: TaskSampled) -> None:
         if self._leader:
             ctx.send(self._leader, sample)
 
-    def _fail(self, ctx: Context, order: SampleTask, text: str) -> None:
-        ctx.send(self._leader, order.answer(None, text))
+    def _fail(self, ctx: Context, request: SampleTask, text: str) -> None:
+        ctx.send(self._leader, request.answer(None, text))
 
-    def _probe_order(self, order: SampleTask, run: TaskRun) -> StartCheck:
+    def _probe_request(self, request: SampleTask, run: TaskRun) -> StartCheck:
         """Raises InvalidInput."""
         access = self._workload.access
         owner = self._workload.frameworks[run.framework_id].info.principal
         launch = replace(self._sessions.launch_of(run), principal=owner, team_name=access.team_in_role(owner, run.role))
 
-        check = order.gauge.check
+        check = request.gauge.check
         if check.kind == COMMAND:
             # The container may be older than its owner's loss of the user.
             problem = access.user_error(owner, launch.command.user or AGENT_USER, run.role)
             if problem:
                 raise InvalidInput(problem)
         else:
-            check = replace(check, port=_find_port(run.task, order.gauge.port))
+            check = replace(check, port=_find_port(run.task, request.gauge.port))
 
         # The port runs one probe for each purpose, so those of a service cannot pile up.
-        return StartCheck(launch, run.pid, f"sample for {order.service_id}", check, sample=order)
+        return StartCheck(launch, run.pid, f"sample for {request.service_id}", check, sample=request)
 
-    def _measure(self, ctx: Context, order: SampleTask, first: Usage | None) -> None:
-        if not self._requests.measure(ctx, partial(self._on_measured, order, first)):
-            self._fail(ctx, order, "its agent is busy with other measurements")
+    def _measure(self, ctx: Context, request: SampleTask, first: Usage | None) -> None:
+        if not self._requests.measure(ctx, partial(self._on_measured, request, first)):
+            self._fail(ctx, request, "its agent is busy with other measurements")
 
     def _on_measured(
-        self, order: SampleTask, first: Usage | None, ctx: Context, usages: Mapping[ContainerId, Usage]
+        self, request: SampleTask, first: Usage | None, ctx: Context, usages: Mapping[ContainerId, Usage]
     ) -> None:
-        usage = usages.get(order.container_id)
+        usage = usages.get(request.container_id)
         if usage is None or (first is not None and usage.timestamp_us <= first.timestamp_us):
-            self._fail(ctx, order, "its use of CPU could not be measured")
+            self._fail(ctx, request, "its use of CPU could not be measured")
         elif first is None:
-            self._cpu_samples[order.container_id] = _CpuSample(order, usage)
-            ctx.set_timer(CPU_TIMER + order.container_id, order.gauge.check.timeout_ms * 1_000)
+            self._cpu_samples[request.container_id] = _CpuSample(request, usage)
+            ctx.set_timer(CPU_TIMER + request.container_id, request.gauge.check.timeout_ms * 1_000)
         else:
             used_us = max(0, usage.cpu_time_ms - first.cpu_time_ms) * 1_000
             millicpus = used_us * 1_000 // (usage.timestamp_us - first.timestamp_us)
-            ctx.send(self._leader, order.answer(millicpus))
+            ctx.send(self._leader, request.answer(millicpus))
 
     @timer(CPU_TIMER)
     def measure_again(self, ctx: Context, container_id: str) -> None:
         sample = self._cpu_samples.pop(container_id, None)
         if sample is not None:
-            self._measure(ctx, sample.order, sample.first)
+            self._measure(ctx, sample.request, sample.first)
 
 
 def _find_port(task: Task, name: str) -> int:

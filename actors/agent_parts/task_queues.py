@@ -39,14 +39,14 @@ LAST_ENDS_US = 25_000
 """How long the first free slot of an array waits for the others, so that they are offered together."""
 
 Launcher = Callable[[Context, RunTasks, ContainerId], None]
-"""Checks the order's only task, and launches it in this container."""
+"""Checks the request's only task, and launches it in this container."""
 
 
 class Queue(msgspec.Struct, eq=False):
-    """The tasks of `order` that wait for the end of one of the tasks `running`. Only an array has several of those."""
+    """The tasks of `request` that wait for the end of one of the tasks `running`. Only an array has several of those."""
 
     name: str
-    order: RunTasks
+    request: RunTasks
     running: dict[TaskId, None]
     array: Array | None = None
     tasks: dict[TaskId, TaskRecord | int] = {}
@@ -77,7 +77,7 @@ class Queue(msgspec.Struct, eq=False):
             self.array.close(ctx, (task for task in tasks.values() if isinstance(task, int)))
         else:
             for task_id in tasks:
-                ctx.persist(task_key(self.order.framework_id, task_id), None)
+                ctx.persist(task_key(self.request.framework_id, task_id), None)
 
 
 class TaskQueues:
@@ -97,17 +97,17 @@ class TaskQueues:
         #: The queue's name of each task that has handed over its resources, and has not ended yet.
         self._syncing: dict[TaskRun, str] = {}
 
-    def open(self, ctx: Context, order: RunTasks, slots: Iterable[TaskId]) -> Queue | None:
+    def open(self, ctx: Context, request: RunTasks, slots: Iterable[TaskId]) -> Queue | None:
         """Make an empty queue behind those of `slots` that run; None if none does."""
-        framework_id = order.framework_id
-        template = order.tasks[-1]
+        framework_id = request.framework_id
+        template = request.tasks[-1]
         runs = [run for task_id in slots if (run := self._live_run(framework_id, task_id)) is not None]
         if not runs:
             return None
-        queue = Queue(runs[0].container_id, order, dict.fromkeys(run.task.task_id for run in runs))
-        if order.queued_indexes:
+        queue = Queue(runs[0].container_id, request, dict.fromkeys(run.task.task_id for run in runs))
+        if request.queued_indexes:
             name = ArrayName(prefix_of(template), ctx.rng.getrandbits(48))
-            queue.array = Array(ArrayRecord(framework_id, order.role, template, name, order.origin))
+            queue.array = Array(ArrayRecord(framework_id, request.role, template, name, request.origin))
         for run in runs:
             run.has_queue = True
             self.behind[framework_id, run.task.task_id] = queue
@@ -118,18 +118,18 @@ class TaskQueues:
     def append(self, queue: Queue, task_id: TaskId, waiting: TaskRecord | int, size_bytes: int) -> None:
         """Put a task at the end of the queue. The caller persists it."""
         queue.tasks[task_id] = waiting
-        self.waiting[queue.order.framework_id, task_id] = queue
-        self._workload.count_task(queue.order.framework_id, task_id, size_bytes)
+        self.waiting[queue.request.framework_id, task_id] = queue
+        self._workload.count_task(queue.request.framework_id, task_id, size_bytes)
 
-    def add(self, ctx: Context, order: RunTasks, first: TaskId, task: Task) -> None:
+    def add(self, ctx: Context, request: RunTasks, first: TaskId, task: Task) -> None:
         """Queue a task behind `first`, or drop it if that does not run."""
-        framework_id = order.framework_id
-        queue = self.behind.get((framework_id, first)) or self.open(ctx, order, (first,))
+        framework_id = request.framework_id
+        queue = self.behind.get((framework_id, first)) or self.open(ctx, request, (first,))
         if queue is None:
             self.report(ctx, (framework_id, task.task_id), NOT_STARTED)
             return
         name = run_id(task.task_id, ctx.rng.getrandbits(48))
-        record = TaskRecord(framework_id, order.role, task, name, name, origin=order.origin)
+        record = TaskRecord(framework_id, request.role, task, name, name, origin=request.origin)
         ctx.persist(task_key(framework_id, task.task_id), record)
         self.append(queue, task.task_id, record, self._workload.size_bytes(task))
 
@@ -190,12 +190,12 @@ class TaskQueues:
 
     def _start_first(self, ctx: Context, queue: Queue, launch: Launcher) -> bool:
         """Returns False, and deletes the task's record, if the agent refuses it."""
-        framework_id = queue.order.framework_id
+        framework_id = queue.request.framework_id
         task_id = next(iter(queue.tasks))
         waiting = self._pop_task(queue, task_id)
         record = queue.record_of(waiting)
-        info = self._workload.frameworks[framework_id].info  # a later order may have changed it
-        launch(ctx, replace(queue.order, framework=info, tasks=(record.task,), queued_indexes=()), record.container_id)
+        info = self._workload.frameworks[framework_id].info  # a later request may have changed it
+        launch(ctx, replace(queue.request, framework=info, tasks=(record.task,), queued_indexes=()), record.container_id)
         if (run := self._live_run(framework_id, task_id)) is None:
             queue.delete(ctx, {task_id: waiting})
             return False
@@ -208,8 +208,8 @@ class TaskQueues:
         return True
 
     def _pop_task(self, queue: Queue, task_id: TaskId) -> TaskRecord | int:
-        del self.waiting[queue.order.framework_id, task_id]
-        self._workload.uncount_task(queue.order.framework_id, task_id)
+        del self.waiting[queue.request.framework_id, task_id]
+        self._workload.uncount_task(queue.request.framework_id, task_id)
         return queue.tasks.pop(task_id)
 
     def _problem(self, queue: Queue, ended: TaskRun, reason: Reason) -> str:
@@ -235,16 +235,16 @@ class TaskQueues:
         condition = self._conditions.blocking
         return "" if condition is None else f"the agent launches nothing now: {condition.text}"
 
-    def kill(self, ctx: Context, order: KillTask) -> bool:
+    def kill(self, ctx: Context, request: KillTask) -> bool:
         """End one queued task as KILLED, or as DROPPED in a preemption or a drain. False if the task is not queued."""
-        key = (order.framework_id, order.task_id)
+        key = (request.framework_id, request.task_id)
         queue = self.waiting.get(key)
         if queue is None:
             return False
-        if order.killed_by in EVICTORS:
+        if request.killed_by in EVICTORS:
             self._drop(ctx, queue, "its resources are needed")
         else:
-            queue.delete(ctx, {order.task_id: self._pop_task(queue, order.task_id)})
+            queue.delete(ctx, {request.task_id: self._pop_task(queue, request.task_id)})
             text = "Killed while it was queued"
             self._reports.drop(ctx, key, Reason.TASK_KILLED_DURING_LAUNCH, text, TaskState.KILLED)
         return True
@@ -262,12 +262,12 @@ class TaskQueues:
 
     def forget_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Discard the queues of a removed framework, which gets no updates."""
-        for queue in [queue for queue in self._named.values() if queue.order.framework_id == framework_id]:
+        for queue in [queue for queue in self._named.values() if queue.request.framework_id == framework_id]:
             self._remove(ctx, queue)
 
     def _drop(self, ctx: Context, queue: Queue, why: str) -> None:
         for task_id in self._remove(ctx, queue):
-            self.report(ctx, (queue.order.framework_id, task_id), why)
+            self.report(ctx, (queue.request.framework_id, task_id), why)
 
     def report(self, ctx: Context, key: TaskKey, why: str) -> None:
         """Report that a queued task is dropped."""
@@ -277,7 +277,7 @@ class TaskQueues:
         """Returns the tasks that still waited."""
         del self._named[queue.name]
         for task_id in queue.running:
-            del self.behind[queue.order.framework_id, task_id]
+            del self.behind[queue.request.framework_id, task_id]
         left = {task_id: self._pop_task(queue, task_id) for task_id in list(queue.tasks)}
         queue.delete(ctx, left)
         ctx.cancel_timer(TIMER + queue.name)

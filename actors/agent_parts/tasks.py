@@ -71,7 +71,7 @@ NO_LIMITS_HERE = (
     "limits, or on an agent with cgroups"
 )
 REFUSALS = {
-    Reason.AGENT_STALE_TERM: "The order is of an older leader's term",
+    Reason.AGENT_STALE_TERM: "The request is of an older leader's term",
     Reason.AGENT_DISCONNECTED: "The agent has left this master and registers anew",
 }
 
@@ -133,7 +133,7 @@ class Tasks:
             return
 
         framework = self._update_framework(ctx, message)
-        # An array's instances queue behind the tasks that this order launches, not behind any that ran before it.
+        # An array's instances queue behind the tasks that this request launches, not behind any that ran before it.
         slots = []
         if message.queued_indexes:
             slots = [task.task_id for task in message.tasks if task.task_id not in framework.runs]
@@ -154,17 +154,17 @@ class Tasks:
         self._reports.forget_if_empty(ctx, framework)
 
     def _accept_tasks(
-        self, ctx: Context, framework: HostedFramework, order: RunTasks, recorded: ContainerId | None
+        self, ctx: Context, framework: HostedFramework, request: RunTasks, recorded: ContainerId | None
     ) -> dict[Executor, list[Task]]:
         """Launch, queue or drop each new task. Returns those that must still be delivered to custom executors."""
         for_executors: dict[Executor, list[Task]] = {}
         queue_head: TaskId | None = None
-        for task in order.tasks:
+        for task in request.tasks:
             if queue_head is None or not task.queued:
                 queue_head = task.task_id
 
             key = (framework.framework_id, task.task_id)
-            # The order may be a duplicate. A refusal would read as the end of the task that already has this id.
+            # The request may be a duplicate. A refusal would read as the end of the task that already has this id.
             if key in self._reports.streams.streams or task.task_id in framework.runs or key in self._queues.waiting:
                 continue
 
@@ -173,35 +173,35 @@ class Tasks:
                 master = self._registration.master
                 self._reports.drop_once(ctx, master, key, Reason.TASK_INVALID, problem, TaskState.ERROR)
             elif queue_head != task.task_id:
-                self._queue_task(ctx, framework, order, task, behind=queue_head)
+                self._queue_task(ctx, framework, request, task, behind=queue_head)
             elif task.queued_after and not recorded:  # the master has refused the tasks before it
                 self._queues.report(ctx, key, NOT_STARTED)
-            elif not self._admit(ctx, framework, order, task):
+            elif not self._admit(ctx, framework, request, task):
                 continue
             elif task.command is not None:
-                self._launch(ctx, framework, order, task, recorded)
+                self._launch(ctx, framework, request, task, recorded)
             else:
-                executor = self._add_to_executor(ctx, framework, order, task)
+                executor = self._add_to_executor(ctx, framework, request, task)
                 if executor is not None:
                     for_executors.setdefault(executor, []).append(task)
         return for_executors
 
     def _queue_task(
-        self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task, behind: TaskId
+        self, ctx: Context, framework: HostedFramework, request: RunTasks, task: Task, behind: TaskId
     ) -> None:
         """Queue a task if there is room. It passes `_admit` when its turn comes."""
         problem = self._capacity_error(framework)
         if problem:
             self._reports.drop(ctx, (framework.framework_id, task.task_id), Reason.AGENT_FULL, problem)
         else:
-            self._queues.add(ctx, order, behind, task)
+            self._queues.add(ctx, request, behind, task)
 
-    def _admit(self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task) -> bool:
+    def _admit(self, ctx: Context, framework: HostedFramework, request: RunTasks, task: Task) -> bool:
         """Return whether a valid task may start here now. If not, report it as dropped."""
         key = (framework.framework_id, task.task_id)
         access = self._workload.access
         if access.enforced:
-            problem = access.launch_error(framework.info, order.role, task, self._settings.container_pids_limit)
+            problem = access.launch_error(framework.info, request.role, task, self._settings.container_pids_limit)
             if problem:
                 # Not ERROR: the leader has allowed it, so a table is about to change, or another agent may take it.
                 self._reports.drop_once(ctx, self._registration.master, key, Reason.TASK_UNAUTHORIZED, problem)
@@ -222,18 +222,18 @@ class Tasks:
             return False
 
         # Only resources that an operation has changed have a version.
-        if order.resource_version or self._resources.record.version:
-            problem = self._resources.refusal(task, order.resource_version, framework)
+        if request.resource_version or self._resources.record.version:
+            problem = self._resources.refusal(task, request.resource_version, framework)
             if problem:
                 self._reports.drop(ctx, key, Reason.CONTAINER_LAUNCH_FAILED, problem)
                 return False
         return True
 
-    def _queue_array(self, ctx: Context, framework: HostedFramework, order: RunTasks, slots: list[TaskId]) -> None:
-        """Queue the order's `queued_indexes` behind those of `slots` that have been launched."""
-        queue = self._queues.open(ctx, order, slots)
-        size_bytes = self._workload.size_bytes(order.tasks[-1])
-        for index, task_id in zip(indexes_in(order.queued_indexes), queued_ids(order), strict=True):
+    def _queue_array(self, ctx: Context, framework: HostedFramework, request: RunTasks, slots: list[TaskId]) -> None:
+        """Queue the request's `queued_indexes` behind those of `slots` that have been launched."""
+        queue = self._queues.open(ctx, request, slots)
+        size_bytes = self._workload.size_bytes(request.tasks[-1])
+        for index, task_id in zip(indexes_in(request.queued_indexes), queued_ids(request), strict=True):
             key = (framework.framework_id, task_id)
             if key in self._reports.streams.streams or task_id in framework.runs or key in self._queues.waiting:
                 continue
@@ -295,30 +295,30 @@ class Tasks:
         return framework
 
     def _launch(
-        self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task, recorded: ContainerId | None
+        self, ctx: Context, framework: HostedFramework, request: RunTasks, task: Task, recorded: ContainerId | None
     ) -> None:
-        """Launch one command task of `order` in its own container."""
+        """Launch one command task of `request` in its own container."""
         assert task.command is not None
         # A task's id can be used again after its end, so a random part keeps the runs' sandboxes and updates apart.
         container_id = recorded or run_id(task.task_id, ctx.rng.getrandbits(48))
         framework_id = framework.framework_id
-        role = order.role
+        role = request.role
         stream = self._reports.streams.open(framework_id, task.task_id, container_id, ctx.now_us)
         run = TaskRun(framework_id, role, task, container_id, stream)
         self._workload.add_run(framework, run)
         self._workload.containers[container_id] = run
         if task.group:
-            run.group_container = framework.runs.get(order.tasks[0].task_id, run).container_id
+            run.group_container = framework.runs.get(request.tasks[0].task_id, run).container_id
 
-        self._composition.emit("task_launched", ctx, run, order)
+        self._composition.emit("task_launched", ctx, run, request)
         run.gpus = choose_gpus(task.resources, self._workload, self._settings, self._resources.declared)
         is_on_disk = bool(recorded) and not run.gpus  # a queued task's record lacks its GPUs
         if not is_on_disk:
             run.save(ctx)
 
         command = as_user(task.command, framework.info)
-        launch = self._container_launch(ctx, framework, order, run, command)
-        group = order.tasks if task.group else ()
+        launch = self._container_launch(ctx, framework, request, run, command)
+        group = request.tasks if task.group else ()
         has_init_steps = bool(group) and any(member.init for member in group)
         if command.expands or command.templates or command.checkpoint or has_init_steps:
             self.configuration.hold(ctx, run, launch, group)
@@ -328,9 +328,9 @@ class Tasks:
             ctx.send(CONTAINERIZER, launch)
 
     def _container_launch(
-        self, ctx: Context, framework: HostedFramework, order: RunTasks, run: TaskRun, command: Command
+        self, ctx: Context, framework: HostedFramework, request: RunTasks, run: TaskRun, command: Command
     ) -> LaunchContainer:
-        """Return the order for the containerizer. Each addition copies it, so a task gets only those that it needs."""
+        """Return the request for the containerizer. Each addition copies it, so a task gets only those that it needs."""
         task = run.task
         agent_id = self._registration.identity.agent_id
         lease = self._registration.lease
@@ -343,23 +343,23 @@ class Tasks:
 
         endpoint = self._settings.http_endpoint
         if endpoint and framework.info.capabilities is not None:
-            launch = with_mesos_environment(launch, endpoint, task.task_id, order.role, task.kill_grace_ms)
-        if order.secrets and is_offered_pmi(command, task.limits):
-            launch = with_gang_key(launch, order.secrets)
+            launch = with_mesos_environment(launch, endpoint, task.task_id, request.role, task.kill_grace_ms)
+        if request.secrets and is_offered_pmi(command, task.limits):
+            launch = with_gang_key(launch, request.secrets)
         has_secrets = command.needed_secrets or command.credential
         if has_secrets or self._workload.access.enforced or framework.info.principal not in TRUSTED:
             owner = framework.info.principal
-            launch = with_size(launch, size_of(run, self._workload, self._settings, ctx.node, order.tasks))
+            launch = with_size(launch, size_of(run, self._workload, self._settings, ctx.node, request.tasks))
             launch = replace(launch, principal=owner)
-            launch = with_access(launch, self._workload.access, owner, run.role, order.secrets)
+            launch = with_access(launch, self._workload.access, owner, run.role, request.secrets)
         return launch
 
     def _add_to_executor(
-        self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task
+        self, ctx: Context, framework: HostedFramework, request: RunTasks, task: Task
     ) -> Executor | None:
         """Add a task to its custom executor, and return that; None if the task is dropped instead."""
         assert task.executor is not None
-        executor = self._executors.find_or_launch(ctx, framework, order, task.executor, task.resources)
+        executor = self._executors.find_or_launch(ctx, framework, request, task.executor, task.resources)
         if isinstance(executor, str):  # the reason why there is none
             known = framework.executors.get(task.executor.executor_id)
             stopping = known is not None and known.stopping
@@ -369,11 +369,11 @@ class Tasks:
 
         name = run_id(task.task_id, ctx.rng.getrandbits(48))
         stream = self._reports.streams.open(framework.framework_id, task.task_id, name, ctx.now_us)
-        run = TaskRun(framework.framework_id, order.role, task, executor.container_id, stream)
+        run = TaskRun(framework.framework_id, request.role, task, executor.container_id, stream)
         run.executor = executor
         executor.add_task(run)
         self._workload.add_run(framework, run)
-        self._composition.emit("task_launched", ctx, run, order)
+        self._composition.emit("task_launched", ctx, run, request)
         run.save(ctx)
         if not executor.is_fetching:
             self.start_time_limit(ctx, run)

@@ -123,7 +123,7 @@ class FrameworkActor(CallbackActor):
         self.message = self.requests.message
         self.query = self.requests.query
         self.answer = self.requests.answer
-        self.order = self.requests.order
+        self.request = self.requests.request
         self.hurry = self.absence.hurry
         self.set_time_limits = self.known.set_time_limits
 

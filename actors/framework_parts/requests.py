@@ -221,7 +221,7 @@ class Requests:
         self._queries.clear()
         self._query_repeats.clear()
 
-    def order(self, message: SubmitJob | Teardown | SampleJob | PullImage | RequestStops | EditTemplates) -> None:
+    def request(self, message: SubmitJob | Teardown | SampleJob | PullImage | RequestStops | EditTemplates) -> None:
         """Create, remove or sample a job, for the built-in schedulers; the result goes to `on_operation`."""
         self.link.check_running()
         self.expect(message.operation_id)

@@ -42,12 +42,12 @@ ANSWER_US = 10 * SECOND_US
 MAX_ASKED = 4
 """The lookups of one team that an agent works on at a time. Others wait here, where ANSWER_US does not run yet."""
 REPEAT_PULL_US = 4 * SECOND_US
-"""Each repeat of the order keeps the pull going, and is answered with its progress."""
+"""Each repeat of the request keeps the pull going, and is answered with its progress."""
 FORGET_US = 60 * SECOND_US
 
 
 class _Lookup(msgspec.Struct):
-    order: LookUpImage
+    request: LookUpImage
     agents: list[AgentId]
     """Those that have not failed. The first was asked at `asked_us`, unless that is None."""
     began_us: int
@@ -65,7 +65,7 @@ class _Lookup(msgspec.Struct):
 
 
 class _Pull(msgspec.Struct):
-    order: LookUpImage
+    request: LookUpImage
     agent_id: AgentId
     polled_us: int = 0
     repeat_at_us: int = 0
@@ -109,7 +109,7 @@ class ImageLookups(TermPart):
             del self._lookups[key]
 
         if lookup.agents:
-            paths = () if is_movable(lookup.order.container.image) else lookup.data_paths
+            paths = () if is_movable(lookup.request.container.image) else lookup.data_paths
             data = "\0".join((lookup.digest, *paths)).encode()
             ctx.send(sender, OperationResult(message.operation_id, ok=True, data=data))
         elif lookup.denial:
@@ -123,18 +123,18 @@ class ImageLookups(TermPart):
         }
         self._pulls = {key: pull for key, pull in self._pulls.items() if ctx.now_us - pull.polled_us < FORGET_US}
         askers = [principal for principal, _ in self._lookups]
-        askers += (pull.order.principal for pull in self._pulls.values())
+        askers += (pull.request.principal for pull in self._pulls.values())
         return self.cluster.access.is_full_for(ctx.principal, len(askers), MAX_LOOKUPS, askers)
 
     def _begin(self, ctx: Context, message: ResolveImage) -> _Lookup:
         """Raises InvalidInput."""
-        order = self._make_order(ctx.principal, message.role, message.container)
+        request = self._make_request(ctx.principal, message.role, message.container)
         if parse_image_reference(message.container.image).is_on_disk:
             raise InvalidInput("image: is in no registry")
-        order = replace(order, known_digest=message.known_digest)
-        return _Lookup(order, list(islice(self._suitable_agents(message), MAX_HOSTS)), ctx.now_us)
+        request = replace(request, known_digest=message.known_digest)
+        return _Lookup(request, list(islice(self._suitable_agents(message), MAX_HOSTS)), ctx.now_us)
 
-    def _make_order(self, principal: Principal, role: Role, container: ContainerSpec) -> LookUpImage:
+    def _make_request(self, principal: Principal, role: Role, container: ContainerSpec) -> LookUpImage:
         """Raises InvalidInput unless the asker could launch this image in this role."""
         names = [container.pull_secret] if container.pull_secret else []
         secrets: dict[str, SecretValue] = {}
@@ -179,14 +179,14 @@ class ImageLookups(TermPart):
                 return
             else:
                 agent.send_access(ctx, self.term.number, self.cluster.access)
-                ctx.send(agent.address, lookup.order)
+                ctx.send(agent.address, lookup.request)
                 lookup.asked_us = ctx.now_us
 
     def _count_asked(self, ctx: Context, lookup: _Lookup) -> int:
         """Count the open questions of the lookup's team to its next agent. One whose client has gone expires."""
         team_of = self.cluster.access.team_of
         return sum(
-            other.agents[0] == lookup.agents[0] and team_of(other.order.principal) == team_of(lookup.order.principal)
+            other.agents[0] == lookup.agents[0] and team_of(other.request.principal) == team_of(lookup.request.principal)
             for other in self._lookups.values()
             if other.asked_us is not None and not other.digest and ctx.now_us - other.asked_us <= ANSWER_US
         )
@@ -228,7 +228,7 @@ class ImageLookups(TermPart):
         if ctx.now_us >= pull.repeat_at_us:
             pull.repeat_at_us = ctx.now_us + REPEAT_PULL_US
             agent.send_access(ctx, self.term.number, self.cluster.access)
-            ctx.send(agent.address, pull.order)
+            ctx.send(agent.address, pull.request)
 
         reason = "advancing" if pull.has_advanced else "pending"
         pull.has_advanced = False
@@ -242,15 +242,15 @@ class ImageLookups(TermPart):
         if problem:
             raise InvalidInput(problem)
 
-        order = self._make_order(owner, role, message.container)
+        request = self._make_request(owner, role, message.container)
         if is_in_sandbox(message.container.image):
             raise InvalidInput("image: is in a sandbox, which only a task has")
-        return _Pull(replace(order, pulls=True, user=user), message.agent_id)
+        return _Pull(replace(request, pulls=True, user=user), message.agent_id)
 
     @handles(ImageLookedUp, sender=Sender.KNOWN_AGENT)
     def on_looked_up(self, _ctx: Context, agent: AgentEntry, message: ImageLookedUp) -> None:
         for pull in self._pulls.values():
-            if (pull.order.lookup_id, pull.agent_id) != (message.lookup_id, agent.agent_id):
+            if (pull.request.lookup_id, pull.agent_id) != (message.lookup_id, agent.agent_id):
                 continue
             if message.fetch:
                 pull.progress = message.progress
@@ -259,7 +259,7 @@ class ImageLookups(TermPart):
                 pull.answer = message
 
         lookup = next(
-            (lookup for lookup in self._lookups.values() if lookup.order.lookup_id == message.lookup_id), None
+            (lookup for lookup in self._lookups.values() if lookup.request.lookup_id == message.lookup_id), None
         )
         if lookup is None or lookup.digest or lookup.agents[:1] != [agent.agent_id]:
             return

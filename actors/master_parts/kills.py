@@ -1,7 +1,7 @@
 """Kill requests from frameworks and operators.
 
 A framework resends a kill to the next leader. An operator retries until it gets a reply, which is sent when the agent
-has confirmed the order. Source: Mesos src/master/master.cpp `kill`.
+has confirmed the request. Source: Mesos src/master/master.cpp `kill`.
 """
 
 from __future__ import annotations
@@ -28,25 +28,25 @@ from mesos_actor.protocol.ownership import PREEMPTION
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
-MAX_ORDERS = 1_000
-"""Limit on pending orders; further ones are refused. A client gets half of what others leave."""
+MAX_REQUESTS = 1_000
+"""Limit on pending requests; further ones are refused. A client gets half of what others leave."""
 PATIENCE_US = 3_000_000
-"""Timeout for the agent's confirmation; after it, the order is reported to the operator as unconfirmed."""
+"""Timeout for the agent's confirmation; after it, the request is reported to the operator as unconfirmed."""
 MAX_NAMED = 20
 """Limit on frameworks listed in one reply."""
 LOOK_US = 300_000
-"""Interval at which pending orders are checked."""
+"""Interval at which pending requests are checked."""
 ENDING = TERMINAL | {TaskState.KILLING}
 
 
 # Operators' kill requests that no agent has confirmed yet. Pure.
 #
-# A master that loses leadership forgets its pending kills. So the operator gets `ok` only once the agent has the order,
+# A master that loses leadership forgets its pending kills. So the operator gets `ok` only once the agent has the request,
 # and retries until then, with the next leader if necessary.
 
 
-class KillOrder(msgspec.Struct):
-    """A kill order and its sender."""
+class KillRequest(msgspec.Struct):
+    """A kill request and its sender."""
 
     asker: Address
     message: KillByOperator
@@ -57,41 +57,41 @@ class KillOrder(msgspec.Struct):
     """The task's framework and agent, once those are known."""
 
 
-class KillOrders:
-    """The pending kill orders."""
+class KillRequests:
+    """The pending kill requests."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
-        self._waiting: dict[tuple[Address, OperationId], KillOrder] = {}
+        self._waiting: dict[tuple[Address, OperationId], KillRequest] = {}
 
     def __bool__(self) -> bool:
         return bool(self._waiting)
 
-    def __iter__(self) -> Iterator[KillOrder]:
+    def __iter__(self) -> Iterator[KillRequest]:
         return iter(list(self._waiting.values()))
 
-    def put(self, order: KillOrder) -> bool:
-        """Add an order. A retry does not extend its timeout. Returns False if too many are pending."""
-        key = (order.asker, order.message.operation_id)
+    def put(self, request: KillRequest) -> bool:
+        """Add a request. A retry does not extend its timeout. Returns False if too many are pending."""
+        key = (request.asker, request.message.operation_id)
         known = self._waiting.get(key)
-        owners = (order.principal for order in self._waiting.values())
-        if known is None and self._access.is_full_for(order.principal, len(self._waiting), MAX_ORDERS, owners):
+        owners = (request.principal for request in self._waiting.values())
+        if known is None and self._access.is_full_for(request.principal, len(self._waiting), MAX_REQUESTS, owners):
             return False
-        order.since_us = order.since_us if known is None else known.since_us
-        self._waiting[key] = order
+        request.since_us = request.since_us if known is None else known.since_us
+        self._waiting[key] = request
         return True
 
-    def done(self, order: KillOrder) -> None:
-        """Remove an order that was answered."""
-        self._waiting.pop((order.asker, order.message.operation_id), None)
+    def done(self, request: KillRequest) -> None:
+        """Remove a request that was answered."""
+        self._waiting.pop((request.asker, request.message.operation_id), None)
 
-    def pop(self, framework_id: FrameworkId, task_id: TaskId) -> list[KillOrder]:
-        """Remove and return the orders for this task."""
+    def pop(self, framework_id: FrameworkId, task_id: TaskId) -> list[KillRequest]:
+        """Remove and return the requests for this task."""
         if not self._waiting:
             return []
         found = [o for o in self if (o.framework_id, o.message.task_id) == (framework_id, task_id)]
-        for order in found:
-            self.done(order)
+        for request in found:
+            self.done(request)
         return found
 
 
@@ -100,7 +100,7 @@ class Kills(TermPart):
 
     def __init__(self, tables: TermTables) -> None:
         super().__init__(tables)
-        self.orders = KillOrders(tables.cluster.access)
+        self.requests = KillRequests(tables.cluster.access)
 
     @handles(Kill, sender=Sender.FRAMEWORK)
     def on_kill(self, ctx: Context, framework: FrameworkEntry, message: Kill) -> None:
@@ -177,89 +177,89 @@ class Kills(TermPart):
     @handles(KillByOperator, sender=Sender.OWNER)
     def on_kill_by_operator(self, ctx: Context, sender: Address, message: KillByOperator) -> None:
         """Send the kill to the task's agent, and reply once the agent has confirmed it."""
-        self._order(ctx, KillOrder(sender, message, ctx.principal, ctx.now_us))
+        self._request(ctx, KillRequest(sender, message, ctx.principal, ctx.now_us))
 
     def give_up(self, ctx: Context, refused: Refused) -> None:
-        """Leadership is lost: refuse the pending orders, so that operators ask the next leader."""
-        for order in self.orders:
-            ctx.send(order.asker, replace(refused, operation_id=order.message.operation_id))
+        """Leadership is lost: refuse the pending requests, so that operators ask the next leader."""
+        for request in self.requests:
+            ctx.send(request.asker, replace(refused, operation_id=request.message.operation_id))
 
-    def _order(self, ctx: Context, order: KillOrder) -> None:
-        message = order.message
+    def _request(self, ctx: Context, request: KillRequest) -> None:
+        message = request.message
         found = self._tasks_named(message.framework_id, message.task_id)
-        allowed = [task for task in found if self.cluster.access.may(order.principal, "kill", self._info_of(task))]
+        allowed = [task for task in found if self.cluster.access.may(request.principal, "kill", self._info_of(task))]
         if len(allowed) == 1:
             task = allowed[0]
-            order.framework_id = task.framework_id
-            order.agent_id = task.agent_id
-            task.killed_by = order.principal
-            ctx.log("killed_by_order", task=task.task_id, framework=task.framework_id, principal=order.principal)
+            request.framework_id = task.framework_id
+            request.agent_id = task.agent_id
+            task.killed_by = request.principal
+            ctx.log("killed_by_order", task=task.task_id, framework=task.framework_id, principal=request.principal)
             self.kill(ctx, task, message.grace_ms)
             if task.state in TERMINAL:
-                self._answer_order(ctx, order)
+                self._answer_request(ctx, request)
             else:
-                self._await_agent(ctx, order)
+                self._await_agent(ctx, request)
         elif len(allowed) > 1:
             text = f"Task '{message.task_id}' exists in {len(allowed)} jobs; say which: " + ", ".join(
                 str(id_number(task.framework_id)) for task in allowed[:MAX_NAMED]
             )
-            self._answer_order(ctx, order, "ambiguous", text)
-        elif seen := [info for info in map(self._info_of, found) if self.cluster.access.may_see(order.principal, info)]:
-            text = self.cluster.access.refusal_text(order.principal, seen[0], "kill")
-            self._answer_order(ctx, order, "unauthorized", text)
+            self._answer_request(ctx, request, "ambiguous", text)
+        elif seen := [info for info in map(self._info_of, found) if self.cluster.access.may_see(request.principal, info)]:
+            text = self.cluster.access.refusal_text(request.principal, seen[0], "kill")
+            self._answer_request(ctx, request, "unauthorized", text)
         elif self.cluster.not_reregistered:
-            self._await_agent(ctx, order)  # early in the term: not all agents have reported their tasks
+            self._await_agent(ctx, request)  # early in the term: not all agents have reported their tasks
         else:
-            self._answer_order(ctx, order, "unknown-task", f"Task '{message.task_id}' is not known")
+            self._answer_request(ctx, request, "unknown-task", f"Task '{message.task_id}' is not known")
 
-    def _await_agent(self, ctx: Context, order: KillOrder) -> None:
-        if self.orders.put(order):
-            self.timers.arm(ctx, "kill-orders", LOOK_US)
+    def _await_agent(self, ctx: Context, request: KillRequest) -> None:
+        if self.requests.put(request):
+            self.timers.arm(ctx, "kill-requests", LOOK_US)
         else:
-            self._answer_order(ctx, order, "full", "Too many kills wait for their agents; ask again later")
+            self._answer_request(ctx, request, "full", "Too many kills wait for their agents; ask again later")
 
-    def _answer_order(self, ctx: Context, order: KillOrder, reason: str = "", text: str = "") -> None:
-        self.orders.done(order)
-        ctx.send(order.asker, OperationResult(order.message.operation_id, not reason, reason, text))
+    def _answer_request(self, ctx: Context, request: KillRequest, reason: str = "", text: str = "") -> None:
+        self.requests.done(request)
+        ctx.send(request.asker, OperationResult(request.message.operation_id, not reason, reason, text))
 
     @handles(KillTaken, sender=Sender.AGENT)
     def on_kill_taken(self, ctx: Context, _agent: AgentEntry, message: KillTaken) -> None:
-        """The agent has confirmed the order, which now survives a master failover."""
-        for order in self.orders.pop(message.framework_id, message.task_id):
-            self._answer_order(ctx, order)
+        """The agent has confirmed the request, which now survives a master failover."""
+        for request in self.requests.pop(message.framework_id, message.task_id):
+            self._answer_request(ctx, request)
 
-    @timer("kill-orders")
-    def check_orders(self, ctx: Context, _rest: str) -> None:
-        """Check the pending orders: complete those whose task has ended, send those whose task has appeared, and report
+    @timer("kill-requests")
+    def check_requests(self, ctx: Context, _rest: str) -> None:
+        """Check the pending requests: complete those whose task has ended, send those whose task has appeared, and report
         timeouts to the operators."""
-        for order in self.orders:
-            late = ctx.now_us - order.since_us >= PATIENCE_US
-            framework = self.cluster.frameworks.get(order.framework_id)
-            task = framework.tasks.get(order.message.task_id) if framework is not None else None
-            if not order.framework_id and not late:
-                self._order(ctx, order)
-            elif order.framework_id and task is None and not self._is_connected(order.agent_id):
-                text = f"The host of '{order.message.task_id}' was lost before it confirmed the kill, so the task may "
-                self._answer_order(ctx, order, "unavailable", text + "still run; ask again if that host returns")
-            elif order.framework_id and (task is None or task.state in ENDING):
-                self._answer_order(ctx, order)
+        for request in self.requests:
+            late = ctx.now_us - request.since_us >= PATIENCE_US
+            framework = self.cluster.frameworks.get(request.framework_id)
+            task = framework.tasks.get(request.message.task_id) if framework is not None else None
+            if not request.framework_id and not late:
+                self._request(ctx, request)
+            elif request.framework_id and task is None and not self._is_connected(request.agent_id):
+                text = f"The host of '{request.message.task_id}' was lost before it confirmed the kill, so the task may "
+                self._answer_request(ctx, request, "unavailable", text + "still run; ask again if that host returns")
+            elif request.framework_id and (task is None or task.state in ENDING):
+                self._answer_request(ctx, request)
             elif late:
-                self._answer_order(ctx, order, "unavailable", self._why_late(order, task))
-        if self.orders:
-            self.timers.arm(ctx, "kill-orders", LOOK_US)
+                self._answer_request(ctx, request, "unavailable", self._why_late(request, task))
+        if self.requests:
+            self.timers.arm(ctx, "kill-requests", LOOK_US)
 
     def _is_connected(self, agent_id: AgentId) -> bool:
         agent = self.cluster.agents.get(agent_id)
         return agent is not None and agent.connected
 
-    def _why_late(self, order: KillOrder, task: TaskEntry | None) -> str:
+    def _why_late(self, request: KillRequest, task: TaskEntry | None) -> str:
         if task is None:
             return (
-                f"Task '{order.message.task_id}' is not known, and {len(self.cluster.not_reregistered)} agents have "
+                f"Task '{request.message.task_id}' is not known, and {len(self.cluster.not_reregistered)} agents have "
                 "not yet reported their tasks to the new leader: ask again"
             )
         return (
-            f"The task's host has not confirmed that it ends '{task.task_id}'. This master repeats the order; a new "
+            f"The task's host has not confirmed that it ends '{task.task_id}'. This master repeats the request; a new "
             "leader would not: look at `mesos-actor tasks`, and ask again"
         )
 

@@ -639,7 +639,7 @@ class Launches(TermPart):
         # A pool ends the hosts that are idle, and a service that runs on every host must not make one look busy.
         if not framework.is_on_every_host:
             agent.launched_us = ctx.now_us
-        order = RunTasks(
+        request = RunTasks(
             term,
             framework.framework_id,
             framework.info,
@@ -651,7 +651,7 @@ class Launches(TermPart):
             task_number=self.cluster.last_number,
             queued_indexes=grant.queued_indexes,
         )
-        ctx.send(agent.address, order)
+        ctx.send(agent.address, request)
 
     def _authorization_error(self, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task]) -> str | None:
         """Why the framework's owner may not launch `tasks`, which are one task or one group."""

@@ -48,7 +48,7 @@ from mesos_actor.actors.master_parts.sharing.past_use import PastUseWriter
 from mesos_actor.actors.master_parts.sharing.preemption import Preemptor
 from mesos_actor.actors.master_parts.sharing.quotas import Quotas
 from mesos_actor.actors.master_parts.sharing.startup_gate import StartupGate
-from mesos_actor.actors.master_parts.sharing.teams import TeamOrders
+from mesos_actor.actors.master_parts.sharing.teams import TeamRequests
 from mesos_actor.actors.master_parts.sharing.time_limits import TimeLimits
 from mesos_actor.actors.master_parts.state.consistency import contradictions
 from mesos_actor.actors.master_parts.state.registry_client import COLLECT_INTERVAL_US, PendingRequest, RegistryClient
@@ -158,7 +158,7 @@ class LeaderTerm:
         self.progress_reports = ProgressReports(tables, self.startup_gate.note_report)
         self.quotas = Quotas(tables, self.registry, self.offers)
         self.time_limits = TimeLimits(tables, self.registry, self.offers, self.operators)
-        self.team_orders = TeamOrders(tables, self.authorizer, self.quotas, self.time_limits, self.operators)
+        self.team_requests = TeamRequests(tables, self.authorizer, self.quotas, self.time_limits, self.operators)
         self.preemptor = Preemptor(tables, self.offers, self.kills, self.stops)
         self.gang_launches = GangLaunches(tables, self.launches)
         self.past_use = PastUseWriter(tables, self.registry)

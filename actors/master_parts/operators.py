@@ -82,7 +82,7 @@ class Operators(TermPart):
     def change_weight(self, ctx: Context, operation: Operation, record: WeightRecord) -> None:
         """Rescind the role's offers, which were based on the old weight, and allocate again."""
         self.set_weight(ctx, record)
-        cause = f"ordered by '{operation.principal}': role {record.role}, weight {record.weight_milli / 1_000:g}"
+        cause = f"requested by '{operation.principal}': role {record.role}, weight {record.weight_milli / 1_000:g}"
         self.journal.add(ctx, "weight-set", cause)
         below = record.role + "/"
         stale = [

@@ -54,8 +54,8 @@ MAX_OPERATOR_OPERATIONS = 16
 """Operations in one ChangeResources."""
 
 
-def order_error(access: Access, principal: Principal, operations: Sequence[ResourceOperation]) -> str | None:
-    """Why `principal` may not order these operations. A team may manage what is reserved for its roles. Reserving more
+def request_error(access: Access, principal: Principal, operations: Sequence[ResourceOperation]) -> str | None:
+    """Why `principal` may not request these operations. A team may manage what is reserved for its roles. Reserving more
     without an offer would bypass fair sharing and quotas, so that is for operators. The exception is the disk of a new
     volume, which the team's service would get too; the caller checks that against the quota."""
     if access.has(principal, "roles"):
@@ -253,7 +253,7 @@ class ResourceOperations(TermPart):
 
     @handles(ChangeResources, sender=Sender.OWNER)
     def on_change_resources(self, ctx: Context, sender: Address, message: ChangeResources) -> None:
-        if problem := order_error(self.cluster.access, ctx.principal, message.operations):
+        if problem := request_error(self.cluster.access, ctx.principal, message.operations):
             self.replies.refuse(ctx, sender, message, "unauthorized", problem, fatal=True)
             return
         agent = self.cluster.agents.get(message.agent_id)
@@ -289,7 +289,7 @@ class ResourceOperations(TermPart):
         self._send(ctx, agent, total, status, message.operations, agent.moves).asker = sender
 
     def answer_repeat(self, ctx: Context, sender: Address, agent: AgentEntry, operation_id: OperationId) -> bool:
-        """Return whether the sender has given this order before. If so, it is answered now or when it is confirmed."""
+        """Return whether the sender has sent this request before. If so, it is answered now or when it is confirmed."""
         known = self._known(agent, "", ctx.principal, operation_id)
         if known is None:
             return False
@@ -423,7 +423,7 @@ class ResourceOperations(TermPart):
             f"{operation.kind} {operation.resources.brief()}" if status.framework_id else operation.kind
             for operation in operations
         )
-        cause = f"ordered by '{status.principal}': {', '.join(shown) or 'a step of a move'}"
+        cause = f"requested by '{status.principal}': {', '.join(shown) or 'a step of a move'}"
         self.journal.add(ctx, "resources-changed", cause, agent.agent_id, status.framework_id)
         self.offers.schedule_allocation(ctx)
         self.timers.arm(ctx, "operations", REPEAT_US)

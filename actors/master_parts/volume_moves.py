@@ -1,4 +1,4 @@
-"""The leader's part in moving volumes: checks the order, stops the users, and takes both agents through the phases of
+"""The leader's part in moving volumes: checks the request, stops the users, and takes both agents through the phases of
 state/move_rules.py. The files go from agent to agent (isolation/transfer); the leader only passes reports on.
 """
 
@@ -21,7 +21,7 @@ from mesos_actor.actors.master_parts.move_rooms import (
     rooms_of,
     rooms_without_tasks,
 )
-from mesos_actor.actors.master_parts.resource_operations import ResourceOperations, order_error
+from mesos_actor.actors.master_parts.resource_operations import ResourceOperations, request_error
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.disruption_budget import minimum_of
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, TaskEntry, users_of
@@ -92,13 +92,13 @@ class VolumeMoves(TermPart):
         self._watches.setdefault(agent, {})
         self.timers.reset(ctx, TIMER, 0)
 
-    # -- the order
+    # -- the request
 
     @handles(MoveVolume, sender=Sender.OWNER)
     def on_move_volume(self, ctx: Context, sender: Address, message: MoveVolume) -> None:
         access = self.cluster.access
         if not access.has(ctx.principal, "roles"):
-            problem = order_error(access, ctx.principal, ()) or access.roles_error(ctx.principal, (message.role,))
+            problem = request_error(access, ctx.principal, ()) or access.roles_error(ctx.principal, (message.role,))
             if problem:
                 self.replies.refuse(ctx, sender, message, "unauthorized", problem, fatal=True)
                 return
@@ -135,7 +135,7 @@ class VolumeMoves(TermPart):
             _set_note(source, move, f"the move was cancelled by '{ctx.principal}'")
             moves = _without(source, move)
         elif move is None or move.target == message.target:
-            moves = list(source.moves)  # the agent remembers the order, so a late duplicate cannot cancel a later move
+            moves = list(source.moves)  # the agent remembers the request, so a late duplicate cannot cancel a later move
         else:
             raise InvalidInput(f"The last move of '{message.volume_id}' is not over; see `mesos-actor volume list`")
         self.operations.set_moves(ctx, source, moves, (), message.operation_id).asker = sender
@@ -150,10 +150,10 @@ class VolumeMoves(TermPart):
         return agent
 
     def _prepare_target(
-        self, ctx: Context, source: AgentEntry, target: AgentEntry, volume: Resource, order: MoveVolume
+        self, ctx: Context, source: AgentEntry, target: AgentEntry, volume: Resource, request: MoveVolume
     ) -> VolumeMove:
         """Create the locked volumes on the target, and return the source's record. Raises InvalidInput."""
-        needs = order.needs
+        needs = request.needs
         volumes = _companions(self.cluster, source, volume)
         if len(volumes) > MAX_MOVED_VOLUMES:
             raise InvalidInput(f"{len(volumes)} volumes belong together, and at most {MAX_MOVED_VOLUMES} can move")
@@ -182,7 +182,7 @@ class VolumeMoves(TermPart):
             plan = self._plan_creation(target, volumes)
             check_constraints(self.cluster, target, volume, tasks)
             check_room(self.cluster, target, volume.role, tasks, needs)
-            if lost_ports and order.keeps_ports:
+            if lost_ports and request.keeps_ports:
                 raise InvalidInput(
                     f"the copy's port {lost_ports[0][0]} is taken there; choose another host, or add --new-ports"
                 )

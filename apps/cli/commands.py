@@ -80,7 +80,7 @@ SECTIONS = {
         "status": CommandEntry("views.status_view.status", "Show the cluster's problems, its leader and its usage."),
         "page": CommandEntry("page.page", "Serve the web page here, or print a link to it."),
         "events": CommandEntry("events.events", "List changes of masters, hosts and jobs, and failures."),
-        "audit": CommandEntry("operators.access.audit", "List who gave which order."),
+        "audit": CommandEntry("operators.access.audit", "List who sent which request."),
         "masters": CommandEntry("operators.masters.masters", "List, add or remove masters, or transfer leadership."),
         "keys": CommandEntry("operators.keys.keys", "List and revoke keys, and rotate the cluster key."),
         "reload": CommandEntry("operators.reload.reload", "Make masters and agents read their configuration again."),

@@ -109,7 +109,7 @@ def resume(name: Name, cluster: Connection = CLUSTER) -> None:
 
 def remove(name: Name, cluster: Connection = CLUSTER) -> None:
     """Remove a cron job and its history. Active runs continue; end them with `cancel`."""
-    cluster.order(Teardown(FrameworkId(_id_of(cluster, name)), new_id(), "removed"))
+    cluster.request(Teardown(FrameworkId(_id_of(cluster, name)), new_id(), "removed"))
     print(f"{name}: removed")
 
 

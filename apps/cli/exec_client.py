@@ -30,7 +30,7 @@ from mesos_actor.features.commands.shell.exec_session import (
 from mesos_actor.features.commands.shell.ssh.config import SUFFIX, config_text
 from mesos_actor.features.jobs.shell.lookup import label
 from mesos_actor.features.jobs.shell.names import find_job, find_task, resolve, restore_case
-from mesos_actor.features.jobs.shell.orders import signal_number
+from mesos_actor.features.jobs.shell.job_requests import signal_number
 from mesos_actor.features.jobs.shell.tasks import JobTarget, chosen_tasks, tasks_of
 from mesos_actor.features.jobs.summary import count_waiting, has_ended, instance_of, state_of
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable

@@ -53,7 +53,7 @@ def page(
 
 def _print_link(cluster: Connection) -> None:
     secret = new_secret("page")
-    answer = cluster.call(lambda client: client.order(SignIn(new_id(), secret_digest(secret))))
+    answer = cluster.call(lambda client: client.request(SignIn(new_id(), secret_digest(secret))))
     print(f"{answer.data.decode()}/page/#link={secret}", flush=True)
     minutes = LINK_VALID_MS // 60_000
     hours = SESSION_VALID_MS // 3_600_000

@@ -15,7 +15,7 @@ from mesos_actor.features.job_client.shell.cancelling import await_cancelled, ca
 from mesos_actor.features.job_client.shell.jobs import instruct, read
 from mesos_actor.features.jobs.shell.lookup import label
 from mesos_actor.features.jobs.shell.names import find_task, resolve
-from mesos_actor.features.jobs.shell.orders import move_to_top
+from mesos_actor.features.jobs.shell.job_requests import move_to_top
 from mesos_actor.features.jobs.shell.tasks import JobTarget, chosen_tasks
 from mesos_actor.features.jobs.summary import (
     RESTORE_ADVICE,
@@ -143,7 +143,7 @@ def release(
 
 def _release_restored(cluster: Connection) -> None:
     jobs = cluster.ask(lambda client: client.query("frameworks"))
-    cluster.order(ReleaseRestored(new_id()))
+    cluster.request(ReleaseRestored(new_id()))
     for job in jobs:
         if job.get("paused") == HELD_BY_RESTORE:
             print(printable(f"{label(job)} is no longer {HELD_BY_RESTORE}"))
@@ -170,16 +170,16 @@ def update(
 ) -> None:
     """Change batches, with all their groups, or a `run`. --nice and --top stop nothing that runs; --priority may."""
     start_s = None if start_at is None else unix_time_s(start_at, "--start-at")
-    order = instructions.Update(
+    request = instructions.Update(
         start_at=start_s, priority=priority, nice=nice, time_limit=time_limit, max_running=max_running
     )
-    if not (order.changes() or top):
+    if not (request.changes() or top):
         raise BadParameter("say what to change: --time-limit, --priority, --nice, --top, --max-running or --start-at")
     if top and nice is not None:
         raise BadParameter("--top chooses the nice value; give only one of --top and --nice")
 
-    if order.changes():
-        _update(cluster, names, order, "updated")
+    if request.changes():
+        _update(cluster, names, request, "updated")
     if top:
         jobs = _whole_batches(cluster, names, "moved")
         cluster.ask(lambda client: move_to_top(client, [job["framework_id"] for job in jobs]))
@@ -224,11 +224,11 @@ def _check_time_limit(cluster: Connection, job: JobRow, text: str) -> None:
         cluster.ask(partial(ask_time_limit, request=replace(request, needs=needs)))
 
 
-def _update(cluster: Connection, names: list[str], order: instructions.Update, told: str) -> None:
+def _update(cluster: Connection, names: list[str], request: instructions.Update, told: str) -> None:
     for job in _whole_batches(cluster, names, told):
-        if order.time_limit is not None:
-            _check_time_limit(cluster, job, str(order.time_limit))
-        instruct(cluster, job["framework_id"], order)
+        if request.time_limit is not None:
+            _check_time_limit(cluster, job, str(request.time_limit))
+        instruct(cluster, job["framework_id"], request)
         print(printable(f"{label(job)} is {told}"))
 
 
@@ -289,7 +289,7 @@ def kill(
         return
     found = cluster.ask(lambda client: find_task(client, target.part, target.job["framework_id"], must_run=True))
     grace_ms = -1 if grace is None else round(grace * 1000)
-    cluster.order(
+    cluster.request(
         KillByOperator(new_id(), task_id=found["task_id"], framework_id=found["framework_id"], grace_ms=grace_ms)
     )
     print(printable(f"killing {found['task_id']}"))

@@ -20,7 +20,7 @@ OPENED_FILE = "opened"
 PROBE_S = 5.0
 
 
-def greeting(config: StartConfig, role: str, where: str, *, may_give_orders: bool) -> list[str]:
+def greeting(config: StartConfig, role: str, where: str, *, may_send_requests: bool) -> list[str]:
     """Return the lines that say what listens at `where` (`host:port`), what to type next, and how to end it."""
     # An agent accepts connections now, but joins the cluster only when a master admits it, which is logged.
     looking = ", looking for a master" if role == "agent" else ""
@@ -35,7 +35,7 @@ def greeting(config: StartConfig, role: str, where: str, *, may_give_orders: boo
         words = ["run", *options, "--", "echo", "hello"]
     else:
         words = ["status", *options]
-    if may_give_orders:
+    if may_send_requests:
         lines.append(f"next, in another terminal: mesos-actor {shlex.join(words)}")
     if is_open and not config.insecure:
         lines.append(f"to add a host: mesos-actor {shlex.join(['invite', 'agent', *options])}")

@@ -246,7 +246,7 @@ async def _end_containers(kind: str, directory: Path, known: Mapping[ContainerId
                 if (exited := (await agent.next(ContainerExited)).container_id) in running:
                     running.remove(exited)
                     agent.send(ForgetContainer(exited))
-            agent.send(RecoverContainers(tuple(known)))  # answered after the orders before it
+            agent.send(RecoverContainers(tuple(known)))  # answered after the requests before it
             await agent.next(ContainersRecovered)
     except TimeoutError:
         raise MesosActorError(f"tasks still run after {limit_s:g} s; see the log in {directory}/launcher") from None

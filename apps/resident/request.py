@@ -7,7 +7,7 @@
 | the front | GO | the worker ends, and has done nothing |
 | the worker | the exit status, in decimal | the resident sends it, or minus the signal that has ended the worker |
 
-A front that has decided to send GO never runs the command itself, so no order is sent twice.
+A front that has decided to send GO never runs the command itself, so no request is sent twice.
 """
 
 import _socket

@@ -102,15 +102,15 @@ class Site:
 
     async def _submit_all(self, user: Path, jobs: Sequence[Mapping[str, str]], client: Client) -> None:
         for first in range(0, len(jobs), IN_FLIGHT):
-            orders = []
+            requests = []
             for job in jobs[first : first + IN_FLIGHT]:
                 options = {"output": os.devnull, "chdir": "/", "export": "NONE", **job}
                 if str(options) not in self._drafts:
                     self._drafts[str(options)] = await sbatch.draft_job(client, [options], "job", "sbatch")
                 draft = self._drafts[str(options)]
                 draft = draft._replace(request=draft.request._replace(user=user.name))
-                orders.append(sbatch.submit(client, draft, SCRIPT, inherited.passed(options)))
-            self.submitted += await asyncio.gather(*orders)
+                requests.append(sbatch.submit(client, draft, SCRIPT, inherited.passed(options)))
+            self.submitted += await asyncio.gather(*requests)
 
     def submit_short_jobs(self, count: int, users: Sequence[Path]) -> None:
         """Submit jobs of one CPU, of various times and sizes, in equal parts for these users."""

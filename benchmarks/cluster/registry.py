@@ -236,7 +236,7 @@ def _first_line(processes: list[subprocess.Popen[str]]) -> str:
 
 
 async def _weight(client: Client, value: int) -> None:
-    await client.order(SetRoleWeight(new_id(), Role("bench"), value))
+    await client.request(SetRoleWeight(new_id(), Role("bench"), value))
 
 
 def failover(options: argparse.Namespace) -> None:
@@ -295,10 +295,10 @@ class Writers:
         last_s = time.monotonic()
         for number in itertools.count(1):
             role = f"{name}-{number % ROLES_A_WRITER}"
-            order = SetRoleWeight(new_id(), Role(role), number)
+            request = SetRoleWeight(new_id(), Role(role), number)
             while True:
                 try:
-                    await client.order(order)
+                    await client.request(request)
                     break
                 except Unavailable:
                     await asyncio.sleep(0.01)

@@ -73,7 +73,7 @@ async def start_host(number: int, token: Token, invited: Client, ledger: TextIO)
     """Join with a new key, and start the agent."""
     settings = settings_of(number, token)
     public, secret = zmq.curve_keypair()
-    await invited.order(Join(new_id(), public.decode(), settings.hostname))
+    await invited.request(Join(new_id(), public.decode(), settings.hostname))
 
     node = Node(f"tcp://127.1.{number // 250}.{number % 250 + 1}:5051")
     keys = replace(token.keys, public=public, secret=secret)

@@ -131,9 +131,9 @@ class WordCount(Framework):
         self.persist("number", b"%d" % number)
         self.persist(f"attempt/{task_id}", b"")
         self.attempts[unit][task_id] = self.now_s
-        return self.worker.task(task_id, share, json.dumps(self.order_for(unit, host)).encode())
+        return self.worker.task(task_id, share, json.dumps(self.request_for(unit, host)).encode())
 
-    def order_for(self, unit: str, host: str) -> dict[str, object]:
+    def request_for(self, unit: str, host: str) -> dict[str, object]:
         if unit in self.reduces:
             return {"parts": [json.loads(self.kept[f"result/{name}"])[self.reduces[unit]] for name in self.maps]}
         file = self.maps[unit]

@@ -18,8 +18,8 @@ class Worker(Executor):
     """A task's data is JSON: a `url` whose words are counted, or `parts` that are added up."""
 
     def run_task(self, task: Task) -> bytes:
-        order = json.loads(task.data)
-        result = self.map(task, order["url"]) if "url" in order else self.reduce(order["parts"])
+        request = json.loads(task.data)
+        result = self.map(task, request["url"]) if "url" in request else self.reduce(request["parts"])
         data = json.dumps(result).encode()
         if len(data) > MAX_RESULT_BYTES:
             raise ValueError("too many different words; split the files, or raise REDUCERS")

@@ -262,15 +262,15 @@ class InstanceScheduler(AttendedEngine):
             self._abort("cancelled: interrupted")
         self._proceed()
 
-    def _execute(self, order: instructions.AnyInstruction) -> bytes:
-        is_postponed = isinstance(order, instructions.Update) and (order.hold is not None or order.start_at is not None)
-        if is_postponed or isinstance(order, instructions.Requeue):
+    def _execute(self, request: instructions.AnyInstruction) -> bytes:
+        is_postponed = isinstance(request, instructions.Update) and (request.hold is not None or request.start_at is not None)
+        if is_postponed or isinstance(request, instructions.Requeue):
             raise InvalidInput(
                 f"{self.name} runs in the foreground of `mesos-actor run`, so it cannot be held, released, requeued or "
                 "given a start time; for those, start the work with: mesos-actor submit"
             )
 
-        reply = super()._execute(order)
+        reply = super()._execute(request)
         self.task_spec = self.group.spec
         return reply
 

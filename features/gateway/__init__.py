@@ -1,7 +1,7 @@
 """The gateway: what all HTTP interfaces share. It answers reads from its own copy of the leader's state.
 
     request ─▶ shell/ ─▶ routes ─┬─▶ mirroring/ ◀─ changes ─ the leading master
-                                 └─▶ orders ───────────────▶ the leading master
+                                 └─▶ change_requests ──────▶ the leading master
 
 `answers` builds responses. The routes themselves come from `mesos_api` and `page`.
 """

@@ -128,10 +128,10 @@ class Accountant:
                 self.note(ctx, run)
 
     @on_event("task_launched")
-    def launched(self, ctx: Context, run: TaskRun, order: RunTasks) -> None:
+    def launched(self, ctx: Context, run: TaskRun, request: RunTasks) -> None:
         """Record a new task."""
         if self.enabled:
-            run.origin = order.origin
+            run.origin = request.origin
             ctx.debug("task_launched", task=run.task.task_id, framework=run.framework_id)
             self.note(ctx, run)
 

@@ -85,7 +85,7 @@ class Cron(BuiltInFramework):
         #: number -> run, oldest first
         self.runs: dict[int, Run] = {}
         #: operation id -> the run that the unanswered submission or teardown belongs to
-        self._orders: dict[str, Run] = {}
+        self._requests: dict[str, Run] = {}
         #: run number -> when the master last reported its batch as not ended
         self._seen_s: dict[int, float] = {}
         #: run number -> since when the master has reported its batch as not started
@@ -233,7 +233,7 @@ class Cron(BuiltInFramework):
 
     def _submit(self, run: Run) -> None:
         operation_id = f"run-{self.framework_id}-{run.number}"
-        if operation_id in self._orders:
+        if operation_id in self._requests:
             return
 
         data = self.spec.run_keys({SCHEDULED_TIME: self.schedule.text(run.scheduled_s)})
@@ -248,19 +248,19 @@ class Cron(BuiltInFramework):
             return  # the last answer leads to another poll
         data = with_memory(data, sizes_mib)
 
-        self._orders[operation_id] = run
+        self._requests[operation_id] = run
         submission = Submission("batch", data, {CRON_LABEL: self.framework_id})
-        self.send_order(submission.message(operation_id, Batch(batch_spec(data))))
+        self.send_request(submission.message(operation_id, Batch(batch_spec(data))))
 
     def _tear_down(self, run: Run) -> None:
         operation_id = OperationId(f"replace-{run.number}")
-        if operation_id not in self._orders:
-            self._orders[operation_id] = run
+        if operation_id not in self._requests:
+            self._requests[operation_id] = run
             outcome = f"{CANCELLED}: replaced by run {run.replaced_by}"
-            self.send_order(Teardown(FrameworkId(run.framework_id), operation_id, outcome))
+            self.send_request(Teardown(FrameworkId(run.framework_id), operation_id, outcome))
 
     def on_operation(self, result: OperationResult) -> None:
-        run = self._orders.pop(result.operation_id)
+        run = self._requests.pop(result.operation_id)
         if run.framework_id:
             return  # a teardown is repeated until the batch has ended
 

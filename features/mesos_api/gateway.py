@@ -15,8 +15,8 @@ from mesos_actor.features.gateway import routes
 from mesos_actor.features.gateway.answers import answer
 from mesos_actor.features.gateway.mirroring.feed import Feed, FeedActor
 from mesos_actor.features.gateway.mirroring.mirror import Event, Mirror
-from mesos_actor.features.gateway.orders import Orders
-from mesos_actor.features.mesos_api.master.endpoints import EndpointOrders, Endpoints
+from mesos_actor.features.gateway.change_requests import ChangeRequests
+from mesos_actor.features.mesos_api.master.endpoints import EndpointChangeRequests, Endpoints
 from mesos_actor.features.mesos_api.master.event_streams import EventStreams
 from mesos_actor.features.mesos_api.master.facts import MEASURE_TERM, Facts
 from mesos_actor.features.mesos_api.master.operator_api import OperatorApi
@@ -34,7 +34,7 @@ from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.resources.bundle import Attributes
 from mesos_actor.protocol.senders import Sender
 
-PARTS = (Feed, Orders, EventStreams, Facts, Admission, SchedulerApi, NativeDrivers, Page, Polls)
+PARTS = (Feed, ChangeRequests, EventStreams, Facts, Admission, SchedulerApi, NativeDrivers, Page, Polls)
 """The gateway's parts that have message handlers."""
 
 
@@ -56,27 +56,27 @@ class MasterGateway(FeedActor):
 
     def __init__(self, settings: GatewaySettings) -> None:
         self.feed = Feed(settings.masters, Mirror(), self._tell, lambda: bool(self.streams.open), self._serve)
-        self.orders = Orders(self.feed)
+        self.change_requests = ChangeRequests(self.feed)
         self.streams = EventStreams(self.feed.mirror)
         self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname, settings.attributes)
         self.admission = Admission(lambda: self.feed.leader)
         self.scheduler_api = SchedulerApi(settings.masters, self.facts.master, self.admission)
         self.drivers = NativeDrivers(settings.masters, self.facts.master, self.admission)
-        operator_api = OperatorApi(self.facts, self.orders, self.streams)
-        self.page = Page(self.feed, self.orders, settings.page_files)
+        operator_api = OperatorApi(self.facts, self.change_requests, self.streams)
+        self.page = Page(self.feed, self.change_requests, settings.page_files)
         self.routes = {
             **self.page.routes,
             "/page/session": routes.Route(
-                SignInRoute(self.feed.mirror, self.orders).on_request, "", reads_cluster=False
+                SignInRoute(self.feed.mirror, self.change_requests).on_request, "", reads_cluster=False
             ),
             "/api/v1/scheduler": routes.Route(self.scheduler_api.on_request, routes.SCHEDULER, reads_cluster=False),
             **self.drivers.routes,
             "/api/v1": routes.Route(operator_api.on_request, routes.READWRITE),
             **Endpoints(self.facts).routes,
-            **EndpointOrders(self.facts, operator_api).routes,
+            **EndpointChangeRequests(self.facts, operator_api).routes,
         }
         of_schedulers = (self.admission, self.scheduler_api, self.drivers)
-        self.compose(self.orders, self.streams, self.facts, self.page, self.page.polls, self.page.reads, *of_schedulers)
+        self.compose(self.change_requests, self.streams, self.facts, self.page, self.page.polls, self.page.reads, *of_schedulers)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         if not self.page.handle_answer(ctx, sender, message):
@@ -133,10 +133,10 @@ class MasterGateway(FeedActor):
 
     @handles(Refused, sender=Sender.ASKED)
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
-        """Pass the leader's refusal to the page, the order or the watch that it concerns."""
+        """Pass the leader's refusal to the page, the change request or the watch that it concerns."""
         if self.page.refused(ctx, sender, message):
             return
-        if message.operation_id == MEASURE_TERM or self.orders.refused(ctx, message):
+        if message.operation_id == MEASURE_TERM or self.change_requests.refused(ctx, message):
             return
         if message.about in ("", Watch.__name__) or message.reason in ASK_ELSEWHERE:
             self.feed.refused(ctx, sender, message)

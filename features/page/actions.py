@@ -1,4 +1,4 @@
-"""The page's actions. Each becomes one order, which the leader authorizes and audits as the reader's own.
+"""The page's actions. Each becomes one change request, which the leader authorizes and audits as the reader's own.
 
     POST /page/action    {"do": "scale", "id": FRAMEWORK_ID, "instances": 3}
 
@@ -15,11 +15,11 @@ import msgspec
 from mesos_actor.actors.actor import Context
 from mesos_actor.features.gateway.answers import JSON, CallError, check_method
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
-from mesos_actor.features.gateway.orders import Orders, status_of
+from mesos_actor.features.gateway.change_requests import ChangeRequests, status_of
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, TaskId
 from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
-from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, Order
+from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, ChangeRequest
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
 from mesos_actor.protocol.messages.http import HttpRequest
 from mesos_actor.protocol.messages.scheduler import Teardown
@@ -31,7 +31,7 @@ MAX_INSTANCES = 1 << 31
 NOT_FOUND = ("unknown-agent", "unknown-task", "removed")
 """The leader's reasons that mean 404. It says `removed` also of a framework that it never knew."""
 _UNSET = OperationId("")
-"""`Orders` gives each order its id."""
+"""`ChangeRequests` gives each change request its id."""
 
 _Text = Annotated[str, msgspec.Meta(max_length=MAX_ID_CHARS)]
 
@@ -58,11 +58,11 @@ _INSTRUCTIONS = {kind.verb(): kind for kind in get_args(instructions.Control)}
 
 
 class Actions:
-    """Passes actions to `orders`. With None, the page is read-only."""
+    """Passes actions to `change_requests`. With None, the page is read-only."""
 
-    def __init__(self, mirror: Mirror, orders: Orders | None) -> None:
+    def __init__(self, mirror: Mirror, change_requests: ChangeRequests | None) -> None:
         self._mirror = mirror
-        self._orders = orders
+        self._change_requests = change_requests
 
     def rights(self, principal: str) -> dict[str, object]:
         """Return the reader's `name` in the audit log, and whether it may act on its `own` work, on all work that it
@@ -70,27 +70,27 @@ class Actions:
         access = self._mirror.access
         name = self._mirror.principal if self._mirror.question.as_client else principal
         reader: dict[str, object] = {"name": name, "is_member": not access.has(name, "hosts")}
-        if self._orders is None or self._mirror.state.master is None:
+        if self._change_requests is None or self._mirror.state.master is None:
             return reader | {"own": False, "kill": False, "hosts": False}
         return reader | {"own": True, "kill": access.has(name, "kill"), "hosts": access.has(name, "hosts")}
 
     def on_request(self, ctx: Context, request: HttpRequest) -> None:
-        """Send the order; `Orders` responds with the leader's answer. Raises CallError for an invalid request."""
+        """Send the change request; `ChangeRequests` responds with the leader's answer. Raises CallError for an invalid HTTP request."""
         check_method(request, "POST")
         # Another site can send this type only after a CORS preflight, which no route allows. That also covers
         # browsers whose Origin and Sec-Fetch-Site headers a proxy has removed.
         if request.headers.get("content-type") != JSON:
             raise CallError(415, f"Content-Type: an action must be sent as {JSON}")
-        if self._orders is None:
+        if self._change_requests is None:
             raise CallError(403, "This page was started with --read-only")
         action = _parsed(request.body)
         if action.do == "rollback":
             self._check_version(action)
-        self._orders.submit(ctx, request, [order_of(action)], status_of=partial(self._status_of, action))
+        self._change_requests.submit(ctx, request, [request_of(action)], status_of=partial(self._status_of, action))
 
     def _status_of(self, action: Action, reason: str) -> int:
         """The leader says `unavailable` of every scheduler that it cannot reach, whether or not the job exists."""
-        is_gone = reason == "unavailable" and isinstance(order_of(action), Instruct) and self._is_unknown(action)
+        is_gone = reason == "unavailable" and isinstance(request_of(action), Instruct) and self._is_unknown(action)
         return 404 if is_gone or reason in NOT_FOUND else status_of(reason)
 
     def _is_unknown(self, action: Action) -> bool:
@@ -121,8 +121,8 @@ def _parsed(body: bytes) -> Action:
     return action
 
 
-def order_of(action: Action) -> Order:
-    """Return the order that the command line sends for the same purpose."""
+def request_of(action: Action) -> ChangeRequest:
+    """Return the change request that the command line sends for the same purpose."""
     agent_id = AgentId(action.id)
     framework_id = FrameworkId(action.id)
     match action.do:

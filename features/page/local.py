@@ -9,7 +9,7 @@ from mesos_actor.features.gateway import routes
 from mesos_actor.features.gateway.answers import answer
 from mesos_actor.features.gateway.mirroring.feed import Feed, FeedActor
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
-from mesos_actor.features.gateway.orders import Orders
+from mesos_actor.features.gateway.change_requests import ChangeRequests
 from mesos_actor.features.page.server import Page
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.base import Message
@@ -24,11 +24,11 @@ class PageServer(FeedActor):
 
     def __init__(self, masters: Sequence[Address], files: Mapping[str, bytes], read_only: bool = False) -> None:
         self.feed = Feed(masters, Mirror(as_client=True), lambda _ctx, _events: None, lambda: False, self._serve)
-        self.orders = Orders(self.feed)
-        self.page = Page(self.feed, None if read_only else self.orders, files)
+        self.change_requests = ChangeRequests(self.feed)
+        self.page = Page(self.feed, None if read_only else self.change_requests, files)
         self.refusal = ""
         """Why the leader last refused to be watched."""
-        self.compose(self.orders, self.page, self.page.polls, self.page.reads)
+        self.compose(self.change_requests, self.page, self.page.polls, self.page.reads)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         if not self.page.handle_answer(ctx, sender, message):
@@ -57,6 +57,6 @@ class PageServer(FeedActor):
 
     @handles(Refused, sender=Sender.ASKED)
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
-        if not (self.page.refused(ctx, sender, message) or self.orders.refused(ctx, message)):
+        if not (self.page.refused(ctx, sender, message) or self.change_requests.refused(ctx, message)):
             self.refusal = self.refusal if message.reason in ASK_ELSEWHERE else message.text
             self.feed.refused(ctx, sender, message)

@@ -23,7 +23,7 @@ from mesos_actor.actors.file_cursor import FileCursor
 from mesos_actor.features.gateway import routes
 from mesos_actor.features.gateway.answers import HTTP, JSON, CallError, WrongMethod, answer, check_method
 from mesos_actor.features.gateway.mirroring.feed import Feed
-from mesos_actor.features.gateway.orders import Orders
+from mesos_actor.features.gateway.change_requests import ChangeRequests
 from mesos_actor.features.page.actions import Actions
 from mesos_actor.features.page.budget import ROWS_PER_REQUEST, ROWS_PER_TILE, Budget
 from mesos_actor.features.page.lookups import ASKING, Finder, Lookups
@@ -112,10 +112,10 @@ class _Built(msgspec.Struct):
 class Page:
     """Serves `files` (path -> content) and the streams. The actor calls `start`, `handle_answer`, `gone` and
     `refused`, and composes this part, `polls` and `reads`. Only the cluster's data needs credentials. Without
-    `orders`, the page is read-only."""
+    `change_requests`, the page is read-only."""
 
-    def __init__(self, feed: Feed, orders: Orders | None, files: Mapping[str, bytes]) -> None:
-        self._actions = Actions(feed.mirror, orders)
+    def __init__(self, feed: Feed, change_requests: ChangeRequests | None, files: Mapping[str, bytes]) -> None:
+        self._actions = Actions(feed.mirror, change_requests)
         self.polls = Polls(feed, self._wake)
         self.streams: dict[int, _Stream] = {}
         self._feed = feed

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Context
 from mesos_actor.features.gateway.answers import CallError, check_method
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
-from mesos_actor.features.gateway.orders import Orders, status_of
+from mesos_actor.features.gateway.change_requests import ChangeRequests, status_of
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.keys import SPENT_LINK, secret_digest
 from mesos_actor.protocol.messages.access import SignIn
@@ -27,12 +27,12 @@ SESSION = re.compile(f"{SESSION_PREFIX}[0-9a-f]{{64}}")
 class SignInRoute:
     """Passes on only the links that the mirror knows, so that strangers cause the leader no work."""
 
-    def __init__(self, mirror: Mirror, orders: Orders) -> None:
+    def __init__(self, mirror: Mirror, change_requests: ChangeRequests) -> None:
         self._mirror = mirror
-        self._orders = orders
+        self._change_requests = change_requests
 
     def on_request(self, ctx: Context, request: HttpRequest) -> None:
-        """Send the order; `Orders` responds with the leader's answer. Raises CallError."""
+        """Send the change request; `ChangeRequests` responds with the leader's answer. Raises CallError."""
         check_method(request, "POST")
         session = request.headers.get("page-session", "")
         if not SESSION.fullmatch(session):
@@ -45,8 +45,8 @@ class SignInRoute:
         if link is None or link.kind != "link":
             raise CallError(403, SPENT_LINK)
 
-        order = SignIn(OperationId(""), secret_digest(session), digest)
-        self._orders.submit(ctx, replace(request, principal=link.user), [order], status_of=_status_of)
+        sign_in = SignIn(OperationId(""), secret_digest(session), digest)
+        self._change_requests.submit(ctx, replace(request, principal=link.user), [sign_in], status_of=_status_of)
 
 
 def _status_of(reason: str) -> int:

@@ -92,7 +92,7 @@ class Autoscaler(HostSupply):
         self._wake(ctx, 0)
 
     @handles(ApplyPool, RemovePool, sender=Sender.OPERATOR)
-    def on_order(self, ctx: Context, sender: Address, message: ApplyPool | RemovePool) -> None:
+    def on_request(self, ctx: Context, sender: Address, message: ApplyPool | RemovePool) -> None:
         command = PutPool(message.pool) if isinstance(message, ApplyPool) else DropPool(message.name, message.forget)
         # Without the id, a delayed duplicate could undo a later request.
         request_id = f"{ctx.principal} {type(message).__name__} {message.operation_id}" if message.operation_id else ""
@@ -123,7 +123,7 @@ class Autoscaler(HostSupply):
 
     def _describe_change(self, record: PoolRecord) -> str:
         """Return `created`, `changed` or `unchanged`, for a record that is not in use yet. Empty for a repeated
-        order, since what the first one did is not known any more."""
+        request, since what the first one did is not known any more."""
         before = self.pools.get(record.pool.name)
         if before is None:
             return "created"

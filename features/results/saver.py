@@ -80,9 +80,9 @@ class Saver(ResultKeeper):
         self._saved: dict[ContainerId, _Saved] = {}
         #: The other ended tasks whose logs need no upload any more.
         self._done: set[ContainerId] = set()
-        #: `Vacate.since_us` of the order that began the latest drain, and of the latest order.
+        #: `Vacate.since_us` of the request that began the latest drain, and of the latest request.
         self._drain_since_us = 0
-        self._order_since_us = 0
+        self._request_since_us = 0
         self._has_progress_record = False
         self._steps: Steps[None] | None = None
         self._upload = Upload()
@@ -94,8 +94,8 @@ class Saver(ResultKeeper):
         self._refused: set[ContainerId] = set()
         self._retry_at_us = 0
         self._is_round_due = False
-        #: The leader's latest order, until it is answered.
-        self._order: Vacate | None = None
+        #: The leader's latest request, until it is answered.
+        self._request: Vacate | None = None
         self._last_end_us = 0
 
     # -- what there is to save ----------------------------------------------------------------------------------------
@@ -235,16 +235,16 @@ class Saver(ResultKeeper):
     # -- when ----------------------------------------------------------------------------------------------------------
 
     @on_event("vacating")
-    def vacate(self, ctx: Context, order: Vacate) -> None:
-        # A new order during an upload continues the drain. Otherwise a script that repeats `drain` would never end it.
-        if self._order is None and order.since_us not in (self._drain_since_us, self._order_since_us):
-            self._drain_since_us = order.since_us
+    def vacate(self, ctx: Context, request: Vacate) -> None:
+        # A new request during an upload continues the drain. Otherwise a script that repeats `drain` would never end it.
+        if self._request is None and request.since_us not in (self._drain_since_us, self._request_since_us):
+            self._drain_since_us = request.since_us
             # The masters may have refused or dropped an earlier drain's logs. An ephemeral host has no time to spare.
             if not self._agent.settings.ephemeral:
                 self._done.clear()
 
-        self._order_since_us = order.since_us
-        self._order = order
+        self._request_since_us = request.since_us
+        self._request = request
         if self._steps is None and ctx.now_us >= self._retry_at_us:
             self._problems.clear()
         self._continue(ctx)
@@ -253,12 +253,12 @@ class Saver(ResultKeeper):
         """Begin the next round, unless one is running: at once, or for logs outside a drain after a pause."""
         if self._steps is not None:
             return
-        if self._order is not None:
+        if self._request is not None:
             if not (self._agent.settings.ephemeral or any(self._due_files())):
                 self._requeue_saved(ctx)
             has_begun = self._begin_round(ctx, chain(self._due_files(), self._due_logs()))
             if not has_begun:
-                self._answer(ctx, self._order)
+                self._answer(ctx, self._request)
             return
 
         has_begun = self._begin_round(ctx, self._due_files())
@@ -272,15 +272,15 @@ class Saver(ResultKeeper):
         if self._steps is None:
             self._begin_round(ctx, self._due_logs())
 
-    def _answer(self, ctx: Context, order: Vacate) -> None:
-        self._order = None
+    def _answer(self, ctx: Context, request: Vacate) -> None:
+        self._request = None
         awaits_history = self._accountant.enabled and not self._accountant.is_settled
         if awaits_history and ctx.now_us - self._last_end_us < HISTORY_PATIENCE_US:
             return
         checkpoints = self._agent.checkpoints
-        if order.emptied_us and self._agent.registration.connected and not checkpoints.delays_drain:
+        if request.emptied_us and self._agent.registration.connected and not checkpoints.delays_drain:
             problem = self._describe_problems() or checkpoints.evacuation or ""
-            ctx.send(self._agent.registration.master, Vacated(order.emptied_us, problem))
+            ctx.send(self._agent.registration.master, Vacated(request.emptied_us, problem))
             if self._has_progress_record:
                 ctx.persist(PROGRESS_KEY, None)
                 self._has_progress_record = False
@@ -401,7 +401,7 @@ class Saver(ResultKeeper):
 
         if len(self._done) > 2 * self._workload.ended.limit + self._workload.run_count:
             self._done.intersection_update(self._ended_tasks())
-        if self._order is not None:
+        if self._request is not None:
             progress = _Progress(self._drain_since_us, sorted(self._done)[:MAX_PROGRESS])
             ctx.persist(PROGRESS_KEY, UserRecord(msgpack.encode(progress)))
             self._has_progress_record = True

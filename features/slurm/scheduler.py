@@ -365,11 +365,11 @@ class SlurmJob(Batch):
 
         return [(offer, [_with_nodes(launch, offer, gang_nodes) for launch in launches]) for offer, launches in parts]
 
-    def _execute(self, order: instructions.AnyInstruction) -> bytes:
-        if not (isinstance(order, instructions.Cancel) and order.array):
-            return super()._execute(order)
+    def _execute(self, request: instructions.AnyInstruction) -> bytes:
+        if not (isinstance(request, instructions.Cancel) and request.array):
+            return super()._execute(request)
 
-        indexes = set(parse_indexes(tuple(order.array.split(",")), "array"))
+        indexes = set(parse_indexes(tuple(request.array.split(",")), "array"))
         self.state.cancel_all(indexes.intersection(self.request.indexes()))
         return b"{}"
 

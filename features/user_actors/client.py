@@ -21,7 +21,7 @@ from mesos_actor.features.user_actors.frames import (
     REPLIES,
     Locate,
     Location,
-    Order,
+    SupervisorRequest,
     OrderResult,
     Outcome,
     Printed,
@@ -40,7 +40,7 @@ ANSWER_US = SECOND_US
 """After this time without an answer, the next master is asked."""
 FIRST_REPEAT_US = 2 * SECOND_US
 MAX_REPEAT_US = 16 * SECOND_US
-"""A master that has an order and is silent gets copies ever more rarely, because they would make it slower."""
+"""A master that has a request and is silent gets copies ever more rarely, because they would make it slower."""
 RETRY_US = 50_000
 """The delay after a master has said that it, or the supervisor, is not ready. It grows to 8 times this."""
 SUBMIT_AGAIN_US = 2 * SECOND_US
@@ -60,11 +60,11 @@ class ClientHost(Protocol):
     @property
     def now_s(self) -> float: ...
     def set_timer(self, name: str, delay_s: float) -> None: ...
-    def order(self, order: Order, timeout_s: float, on_answer: OnAnswer) -> None: ...
+    def request(self, request: SupervisorRequest, timeout_s: float, on_answer: OnAnswer) -> None: ...
 
 
 class Client:
-    """Makes the calls and orders of the program `identity`, and shows the supervisor that the program is alive."""
+    """Makes the calls and requests of the program `identity`, and shows the supervisor that the program is alive."""
 
     def __init__(self, identity: str, host: ClientHost, dialer: Dialer, failover_timeout_s: float = 0) -> None:
         self.caller = Caller(identity, self, math.ceil(failover_timeout_s))
@@ -88,10 +88,10 @@ class Client:
             self.caller.submit(calls.popleft(), now_s)
         self._flush()
 
-    def order(self, order: Order, timeout_s: float, on_answer: OnAnswer) -> None:
-        """Give an order to the supervisor."""
-        self._host.order(order, timeout_s, on_answer)
-        if isinstance(order, Spawn) and order.spec.owner and self.on_output:
+    def request(self, request: SupervisorRequest, timeout_s: float, on_answer: OnAnswer) -> None:
+        """Send a request to the supervisor."""
+        self._host.request(request, timeout_s, on_answer)
+        if isinstance(request, Spawn) and request.spec.owner and self.on_output:
             self._heartbeat_s = OUTPUT_S
         if not self._is_beating:
             self._is_beating = True
@@ -125,7 +125,7 @@ class Client:
     def on_timer(self, name: str) -> None:
         if name == "heartbeat":
             self._host.set_timer(name, self._heartbeat_s)
-            self._host.order(Locate((), self._identity), self._heartbeat_s, lambda _: None)
+            self._host.request(Locate((), self._identity), self._heartbeat_s, lambda _: None)
             supplies, self._supplies = self._supplies, {}
             for (actor, _), parcel in supplies.items():
                 self.supply(actor, parcel)
@@ -137,7 +137,7 @@ class Client:
             self._host.set_timer("tick", IDLE_S)
 
     def look_up(self, number: int, names: tuple[str, ...]) -> None:
-        self._host.order(Locate(names, self._identity), LOOKUP_S, partial(self._on_found, number))
+        self._host.request(Locate(names, self._identity), LOOKUP_S, partial(self._on_found, number))
 
     def _on_found(self, number: int, answer: list[Location] | MesosActorError) -> None:
         was_away, self._is_away = self._is_away, isinstance(answer, Unavailable)
@@ -177,10 +177,10 @@ class ClientCallbacks(Callbacks):
     def on_answer(self, on_answer: OnAnswer, answer: list[Location] | MesosActorError) -> None:
         on_answer(answer)
 
-    def order(self, order: Order, timeout_s: float, on_answer: OnAnswer) -> None:
+    def request(self, request: SupervisorRequest, timeout_s: float, on_answer: OnAnswer) -> None:
         driver = self._acting()
         assert isinstance(driver, ClientActor)
-        driver.order(driver.ctx, order, timeout_s, on_answer)
+        driver.request(driver.ctx, request, timeout_s, on_answer)
 
 
 class _Pending(msgspec.Struct):
@@ -193,7 +193,7 @@ class _Pending(msgspec.Struct):
 
 
 class ClientActor(CallbackActor):
-    """Carries a client's orders to the supervisor through the leading master, and submits the supervisor's job."""
+    """Carries a client's requests to the supervisor through the leading master, and submits the supervisor's job."""
 
     def __init__(
         self, author: ClientCallbacks, masters: Sequence[Address], spec: NamespaceSpec, host: CallbackHost | None = None
@@ -206,17 +206,17 @@ class ClientActor(CallbackActor):
         #: The id of the submission in progress, and since when the supervisor is unavailable.
         self._submission = OperationId("")
         self._unavailable_us = 0
-        #: When the orders are sent again; 0: there are none.
+        #: When the requests are sent again; 0: there are none.
         self._repeat_us = self._refusals = self._times_full = 0
         self._has_heard = False
         self._problem = ""
 
-    def order(self, ctx: Context, order: Order, timeout_s: float, on_answer: OnAnswer) -> None:
-        """Send an order until it is answered. After `timeout_s`, `on_answer` gets Unavailable."""
+    def request(self, ctx: Context, request: SupervisorRequest, timeout_s: float, on_answer: OnAnswer) -> None:
+        """Send a request until it is answered. After `timeout_s`, `on_answer` gets Unavailable."""
         operation_id = _new_id(ctx)
         deadline_us = ctx.now_us + round(timeout_s * SECOND_US)
         self._pending[operation_id] = _Pending(
-            msgspec.json.encode(order), deadline_us, on_answer, releases.find_addition(order)
+            msgspec.json.encode(request), deadline_us, on_answer, releases.find_addition(request)
         )
         if self._job:
             self._send(ctx, operation_id)
@@ -250,7 +250,7 @@ class ClientActor(CallbackActor):
             self._search.lost()
             self._search.advance()
         for operation_id in [key for key, pending in self._pending.items() if pending.deadline_us <= ctx.now_us]:
-            self._end_order(ctx, operation_id, Unavailable(self._problem or "the supervisor has not answered"))
+            self._end_request(ctx, operation_id, Unavailable(self._problem or "the supervisor has not answered"))
         self._repeat_us = 0
         self._has_heard = False
         if not self._pending:
@@ -300,7 +300,7 @@ class ClientActor(CallbackActor):
             refused = list(self._pending) if message.operation_id == self._submission else [message.operation_id]
             self._submission = OperationId("")
             for operation_id in refused:
-                self._end_order(ctx, operation_id, InvalidInput(message.text))
+                self._end_request(ctx, operation_id, InvalidInput(message.text))
 
     def _is_overload(self, message: OperationResult | Refused) -> bool:
         return message.reason == "full" and (message.operation_id != self._submission or self._times_full < MAX_FULL)
@@ -315,14 +315,14 @@ class ClientActor(CallbackActor):
         answer = msgspec.json.decode(result.data, type=OrderResult)
         for printed in answer.output:
             self.call(ctx, "on_printed", printed)
-        self._end_order(ctx, result.operation_id, answer.locations)
+        self._end_request(ctx, result.operation_id, answer.locations)
 
     def _retry_soon(self, ctx: Context) -> None:
         self._has_heard = True
         self._repeat_in(ctx, RETRY_US << min(self._refusals // 10, 3))
         self._refusals += 1
 
-    def _end_order(self, ctx: Context, operation_id: OperationId, answer: list[Location] | MesosActorError) -> None:
+    def _end_request(self, ctx: Context, operation_id: OperationId, answer: list[Location] | MesosActorError) -> None:
         self.call(ctx, "on_answer", self._pending.pop(operation_id).on_answer, answer)
 
     def _on_stop_request(self, ctx: Context, failover: bool) -> None:

@@ -196,7 +196,7 @@ class BaseCluster(abc.ABC):
 
     def lookup(self, name: str) -> Ref[Any]:
         """Return the address of the actor `name`. Raises NotFound if there is none, or it has ended."""
-        (location,) = self._order(frames.Locate((checked_name("name", name),)))
+        (location,) = self._request(frames.Locate((checked_name("name", name),)))
         if location.is_over:
             why = f" (it has {location.info.state}: {location.info.reason})" if location.life else ""
             raise NotFound(f"name: there is no actor {name!r}{why}; spawn it first")
@@ -206,7 +206,7 @@ class BaseCluster(abc.ABC):
         """Return the current members of the group `name`. Raises NotFound if it has none."""
         members = [
             location.info.name
-            for location in self._order(frames.Locate())
+            for location in self._request(frames.Locate())
             if location.info.group == name and not location.is_over
         ]
         if not members:
@@ -215,7 +215,7 @@ class BaseCluster(abc.ABC):
 
     def actors(self) -> list[ActorInfo]:
         """Return the actors of the namespace, including those that have ended recently, oldest first."""
-        return [location.info for location in self._order(frames.Locate())]
+        return [location.info for location in self._request(frames.Locate())]
 
     def info(self, actor: Ref[Any] | str) -> ActorInfo:
         """Return the state of one actor; it is "unknown" if there is no such actor.
@@ -223,7 +223,7 @@ class BaseCluster(abc.ABC):
         Args:
             actor: The actor's reference or name.
         """
-        return self._order(frames.Locate(_names(actor)))[0].info
+        return self._request(frames.Locate(_names(actor)))[0].info
 
     def stop(self, actors: Ref[Any] | Group[Any] | str, *, keep_state: bool = False) -> None:
         """End actors, and wait until they have ended. Their state is deleted, unless `keep_state` keeps it for the next
@@ -233,10 +233,10 @@ class BaseCluster(abc.ABC):
             actors: An actor's reference or name, or a group.
             keep_state: Whether what they have persisted is kept.
         """
-        locations = self._order(frames.Stop(self._token(), _names(actors), keep_state=keep_state))
+        locations = self._request(frames.Stop(self._token(), _names(actors), keep_state=keep_state))
         while names := tuple(location.info.name for location in locations if location.info.state == "stopping"):
             self._pause(0.02)
-            locations = self._order(frames.Locate(names, self.identity))
+            locations = self._request(frames.Locate(names, self.identity))
 
     def close(self) -> None:
         """Wait up to 10 s for this program's calls, then stop its actors that are not detached, and wait up to 4 s for
@@ -249,8 +249,8 @@ class BaseCluster(abc.ABC):
         try:
             self._drain(wait_s)
             if self._owns_actors:
-                order = frames.Stop(self._token(), owner=self.identity)
-                stop = partial(self._order, order, min(limit_s, self._timeout_s or limit_s))
+                request = frames.Stop(self._token(), owner=self.identity)
+                stop = partial(self._request, request, min(limit_s, self._timeout_s or limit_s))
                 remaining = stop()
                 self._owns_actors = False
                 for pause_s in LAST_OUTPUT_PAUSES_S if wait_s else ():
@@ -312,7 +312,7 @@ class BaseCluster(abc.ABC):
         if outcome is not Outcome.OK:
             self.on_dead_letter(DeadLetter(name, name_of(handler), error_of(outcome, data)))
 
-    # -- orders -------------------------------------------------------------------------------------------------------
+    # -- requests -------------------------------------------------------------------------------------------------------
 
     def _spawn(
         self, kind: type[A], args: tuple[Any, ...], names: list[str], group: str | None, options: SpawnOptions
@@ -324,10 +324,10 @@ class BaseCluster(abc.ABC):
         spec = msgspec.structs.replace(
             spec, failover_timeout_s=self._failover_timeout_s, environment=description, image=image, workdir=workdir
         )
-        order = frames.Spawn(self._token(), tuple(names), spec, code, modules, self._role, requirements)
+        request = frames.Spawn(self._token(), tuple(names), spec, code, modules, self._role, requirements)
         is_refused = False
         try:
-            self._order(order)
+            self._request(request)
         except InvalidInput:
             is_refused = True
             raise
@@ -345,11 +345,11 @@ class BaseCluster(abc.ABC):
     def _own_actors(self) -> None:
         self._owns_actors = True
 
-    def _order(self, order: frames.Order, timeout_s: float | None = None) -> list[Location]:
+    def _request(self, request: frames.SupervisorRequest, timeout_s: float | None = None) -> list[Location]:
         self._check_open()
 
         def send(on_answer: OnAnswer) -> None:
-            self._post(lambda client: client.order(order, timeout_s or self._timeout_s, on_answer))
+            self._post(lambda client: client.request(request, timeout_s or self._timeout_s, on_answer))
 
         answer = self._ask_supervisor(send)
         if isinstance(answer, MesosActorError):
@@ -358,9 +358,9 @@ class BaseCluster(abc.ABC):
 
     def _ask_supervisor(self, send: Callable[[OnAnswer], None]) -> list[Location] | MesosActorError:
         """Call `send`, and wait for the answer that it leads to."""
-        return list(self._send_order(send).result())
+        return list(self._send_request(send).result())
 
-    def _send_order(self, send: Callable[[OnAnswer], None]) -> Settleable:
+    def _send_request(self, send: Callable[[OnAnswer], None]) -> Settleable:
         answer = self._new_answer()
 
         def on_answer(found: list[Location] | MesosActorError) -> None:

@@ -41,7 +41,7 @@ FIRST_BACKOFF_S = 0.1
 MAX_BACKOFF_S = 10.0
 """The delay of the second restart within the period, which doubles with each further one."""
 MAX_TOKENS = 200
-"""The orders that are remembered, to ignore their repetitions."""
+"""The requests that are remembered, to ignore their repetitions."""
 MAX_REMEMBERED = 200
 """Actors that have ended and have no state are remembered up to this number, for their reasons."""
 MAX_ENV_BYTES = 32 << 10
@@ -139,23 +139,23 @@ class Directory:
 
     # -- programs -----------------------------------------------------------------------------------------------------
 
-    def execute(self, order: frames.Order, now_s: float) -> list[Location]:
-        """Carry out an order, and return the actors that it concerns. Raises InvalidInput and changes nothing if it is
+    def execute(self, request: frames.SupervisorRequest, now_s: float) -> list[Location]:
+        """Carry out a request, and return the actors that it concerns. Raises InvalidInput and changes nothing if it is
         refused, and Unavailable if it can be repeated soon."""
-        if isinstance(order, frames.Locate):
-            if order.owner in self._owners_s:
-                self._owners_s[order.owner] = now_s
-            return self.locate(self.entries if order.names is None else order.names)
-        if order.token not in self._tokens:
-            if isinstance(order, frames.Spawn):
-                self._spawn(order, now_s)
+        if isinstance(request, frames.Locate):
+            if request.owner in self._owners_s:
+                self._owners_s[request.owner] = now_s
+            return self.locate(self.entries if request.names is None else request.names)
+        if request.token not in self._tokens:
+            if isinstance(request, frames.Spawn):
+                self._spawn(request, now_s)
             else:
-                self._stop(order)
-            self._tokens = [*self._tokens, order.token][-MAX_TOKENS:]
+                self._stop(request)
+            self._tokens = [*self._tokens, request.token][-MAX_TOKENS:]
             self._put(_TOKENS, encode(self._tokens))
-        if isinstance(order, frames.Stop) and order.owner:
-            return self.locate(entry.name for entry in self.launched.values() if entry.program == order.owner)
-        return self.locate(order.names)
+        if isinstance(request, frames.Stop) and request.owner:
+            return self.locate(entry.name for entry in self.launched.values() if entry.program == request.owner)
+        return self.locate(request.names)
 
     def take_output(self, program: str) -> list[frames.Printed]:
         """Return and forget what the program's actors and their descendants have printed."""
@@ -193,9 +193,9 @@ class Directory:
                 entry.reason = f"it has reached its time limit of {entry.spec.time_limit_s:g} s (time_limit)"
                 self._settle(entry)
 
-    def _spawn(self, order: frames.Spawn, now_s: float) -> None:
-        spec = order.spec
-        names = [name for name in dict.fromkeys(order.names) if self._is_free(name, order.spec)]
+    def _spawn(self, request: frames.Spawn, now_s: float) -> None:
+        spec = request.spec
+        names = [name for name in dict.fromkeys(request.names) if self._is_free(name, request.spec)]
         _check_variables(spec.env)
         if problem := secrets_error(spec.secrets):
             raise InvalidInput(f"secrets: {problem}")
@@ -211,17 +211,17 @@ class Directory:
             text = f"{other.name} has strategy, max_restarts and period_s {_rules(other.spec)}"
             raise InvalidInput(f"group {spec.group!r}: {text}; give all members the same")
         spec_bytes = len(spec.arguments) + len(encode(spec.env)) + _checked_size_bytes(spec.surroundings)
-        needed_bytes = len(names) * (spec_bytes + ENTRY_BYTES) + len(order.code)
-        if names and (text := self._room_error(needed_bytes + len(order.requirements))):
+        needed_bytes = len(names) * (spec_bytes + ENTRY_BYTES) + len(request.code)
+        if names and (text := self._room_error(needed_bytes + len(request.requirements))):
             raise InvalidInput(text)
-        code = self._keep_code(order.code) if names else ""
-        requirements = self._keep_code(order.requirements) if names and order.requirements else ""
+        code = self._keep_code(request.code) if names else ""
+        requirements = self._keep_code(request.requirements) if names and request.requirements else ""
         for name in names:
             self.waits_for.pop(name, None)
             self._ended.pop(name, None)
             old = self.entries.pop(name, None)
             self._order += 1
-            new = Entry(name=name, life=order.token[:8], order=self._order, spec=spec, code=code, modules=order.modules)
+            new = Entry(name=name, life=request.token[:8], order=self._order, spec=spec, code=code, modules=request.modules)
             new.program = self.launched[spec.owner].program if spec.owner in self.launched else spec.owner
             new.requirements = requirements
             if old is not None:
@@ -257,18 +257,18 @@ class Directory:
             parent = self.launched.get(parent.spec.owner)
         return parent is not None
 
-    def _stop(self, order: frames.Stop, why: str = "its program has ended") -> None:
-        entries = [self.entries[name] for name in order.names if name in self.entries]
-        if order.owner:
-            self._owners_s.pop(order.owner, None)
+    def _stop(self, request: frames.Stop, why: str = "its program has ended") -> None:
+        entries = [self.entries[name] for name in request.names if name in self.entries]
+        if request.owner:
+            self._owners_s.pop(request.owner, None)
             entries += [
-                entry for entry in self.entries.values() if entry.spec.owner == order.owner and entry.keeps_state
+                entry for entry in self.entries.values() if entry.spec.owner == request.owner and entry.keeps_state
             ]
         for entry in entries:
-            entry.keeps_state &= order.keep_state
+            entry.keeps_state &= request.keep_state
             if entry.is_wanted:
                 entry.fate = "stopped"
-                entry.reason = why if order.owner else "by an order"
+                entry.reason = why if request.owner else "by a request"
             self._settle(entry)
         self._forget_ended()
 
@@ -354,36 +354,36 @@ class Directory:
         start = frames.Start(self._records[_CODE + entry.code], entry.spec.arguments, records)
         return frames.Grant(message.task_id, message.sent_s, commit, start)
 
-    def _execute_for(self, parent: Entry, order: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:
+    def _execute_for(self, parent: Entry, request: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:
         try:
-            if isinstance(order, frames.Spawn):
-                order = self._inherit(parent, order)
-            self.execute(order, now_s)
+            if isinstance(request, frames.Spawn):
+                request = self._inherit(parent, request)
+            self.execute(request, now_s)
         except (InvalidInput, Unavailable) as error:
-            return frames.Done(parent.task_id, order.token, str(error), isinstance(error, Unavailable))
-        return frames.Done(parent.task_id, order.token)
+            return frames.Done(parent.task_id, request.token, str(error), isinstance(error, Unavailable))
+        return frames.Done(parent.task_id, request.token)
 
-    def _inherit(self, parent: Entry, order: frames.Spawn) -> frames.Spawn:
-        """Return a child's order with what the child has from its parent. Raises InvalidInput if it asks for more
+    def _inherit(self, parent: Entry, request: frames.Spawn) -> frames.Spawn:
+        """Return a child's request with what the child has from its parent. Raises InvalidInput if it asks for more
         rights, since an actor could otherwise use them through its child."""
-        if order.spec.credential and not parent.spec.credential:
+        if request.spec.credential and not parent.spec.credential:
             raise InvalidInput(f"credential: a child has only its parent's rights; spawn {parent.name} with it")
-        if not set(order.spec.secrets) <= set(parent.spec.secrets):
+        if not set(request.spec.secrets) <= set(parent.spec.secrets):
             raise InvalidInput(f"secrets: a child has only its parent's secrets; spawn {parent.name} with them")
-        if any(use.variable in order.spec.env for use in parent.spec.surroundings.secret_uses):
+        if any(use.variable in request.spec.env for use in parent.spec.surroundings.secret_uses):
             raise InvalidInput(f"env: a child inherits the secret_env of {parent.name}; choose other names")
 
         description, image, requirements = self.environment_of(parent)
         spec = msgspec.structs.replace(
-            order.spec,
-            owner=order.spec.owner and parent.task_id,
+            request.spec,
+            owner=request.spec.owner and parent.task_id,
             environment=description,
             image=image,
-            env=parent.spec.env | order.spec.env,
+            env=parent.spec.env | request.spec.env,
             workdir=parent.spec.workdir,
             surroundings=parent.spec.surroundings,
         )
-        return msgspec.structs.replace(order, spec=spec, modules=parent.modules, requirements=requirements)
+        return msgspec.structs.replace(request, spec=spec, modules=parent.modules, requirements=requirements)
 
     def _commit(self, entry: Entry, report: frames.Report) -> str:
         """Store a commit, or return why there is no room for it."""

@@ -28,7 +28,7 @@ MAX_RECORD_BYTES = 1_000_000
 MAX_KEY_CHARS = 128
 MAX_NAME_CHARS = 100
 MAX_NAMES = 1_000
-"""Limit on the actors that one order names, and thus on a group that is spawned at once."""
+"""Limit on the actors that one request names, and thus on a group that is spawned at once."""
 MAX_TEXT_CHARS = 8_000
 """A reason or traceback is cut to this length."""
 PROGRAM = "program-"
@@ -294,7 +294,7 @@ class Printed(Struct, frozen=True, tag=True):
 
 
 class OrderResult(Struct, frozen=True):
-    """The answer to a program's order, with the output that was kept for its `owner`."""
+    """The answer to a program's request, with the output that was kept for its `owner`."""
 
     locations: list[Location]
     output: list[Printed] = []
@@ -309,14 +309,14 @@ class Lookup(Struct, frozen=True, tag=True):
 
 
 class Delegate(Struct, frozen=True, tag=True):
-    """An incarnation's order, which it repeats until it is `Done`."""
+    """An incarnation's request, which it repeats until it is `Done`."""
 
     task_id: Token
     order: Spawn | Stop
 
 
 class Done(Struct, frozen=True, tag=True):
-    """The answer to the order with this `token`."""
+    """The answer to the request with this `token`."""
 
     task_id: str
     token: str
@@ -362,7 +362,7 @@ class Remind(Struct, frozen=True, tag=True):
     task_id: str
 
 
-Order = Spawn | Stop | Locate
+SupervisorRequest = Spawn | Stop | Locate
 FromWorker = Printed | Report | Lookup | Delegate
 ToWorker = Grant | Fence | Found | Remind | Done
 encode = msgspec.msgpack.Encoder().encode

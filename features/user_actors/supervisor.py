@@ -47,7 +47,7 @@ MAX_SHAPES = 20
 """Limit on the kinds of waiting actors that are declared as demand."""
 _PATIENCE = "patience/"
 """Followed by a task's id: the timer that ends the wait for its unreachable host."""
-_ORDERS = msgspec.json.Decoder(frames.Order | frames.Show)
+_REQUESTS = msgspec.json.Decoder(frames.SupervisorRequest | frames.Show)
 _FROM_WORKER = msgspec.msgpack.Decoder(frames.FromWorker)
 
 
@@ -96,32 +96,32 @@ class ActorSupervisor(BuiltInFramework):
 
     def on_instruction(self, instruction: Instruction) -> None:
         try:
-            order = _ORDERS.decode(instruction.data)
-            if isinstance(order, frames.Show):
+            request = _REQUESTS.decode(instruction.data)
+            if isinstance(request, frames.Show):
                 actors = [location.info for location in self.directory.locate(self.directory.entries)]
                 self.answer(instruction, data=msgspec.json.encode({"name": self.name, "actors": actors}))
                 return
-            if isinstance(order, frames.Spawn):
-                self._check_role(order)
-            locations = self.directory.execute(order, self.now_s)
+            if isinstance(request, frames.Spawn):
+                self._check_role(request)
+            locations = self.directory.execute(request, self.now_s)
         except (msgspec.DecodeError, UnicodeDecodeError, InvalidInput) as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
         except Unavailable as error:
             self.answer(instruction, ok=False, reason="busy", text=str(error))
         else:
             self._used_s = self.now_s
-            output = [] if isinstance(order, frames.Spawn) else self.directory.take_output(order.owner)
+            output = [] if isinstance(request, frames.Spawn) else self.directory.take_output(request.owner)
             self.answer(instruction, data=msgspec.json.encode(frames.OrderResult(locations, output)))
-            if not isinstance(order, frames.Locate):
+            if not isinstance(request, frames.Locate):
                 self.set_timer("act", 0)
 
-    def _check_role(self, order: frames.Spawn) -> None:
+    def _check_role(self, request: frames.Spawn) -> None:
         """Raise InvalidInput if the program has named another role, or has stored its modules for another team."""
         role = self.roles[0]
-        workdir = WorkdirName.parse(order.spec.workdir)
+        workdir = WorkdirName.parse(request.spec.workdir)
         is_foreign = workdir is not None and role != "*" and workdir.team not in ("", role.partition("/")[0])
-        if is_foreign or order.role not in ("*", role):
-            text = f"{self.name} has the role {role!r}, not {order.role!r}"
+        if is_foreign or request.role not in ("*", role):
+            text = f"{self.name} has the role {role!r}, not {request.role!r}"
             raise InvalidInput(f"role: {text}; name that role, or use another namespace")
 
     def on_message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes) -> None:

@@ -320,7 +320,7 @@ class TurnsHost(Protocol):
 
     def submit(self, call: Call) -> None: ...
     def pack(self, kind: type[Actor]) -> bytes: ...
-    def order(self, order: Spawn | Stop, done: Callable[[str], None]) -> None: ...
+    def request(self, request: Spawn | Stop, done: Callable[[str], None]) -> None: ...
     def run_blocking(self, call: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None: ...
     def describe(self, error: BaseException) -> str: ...
     def log(self, text: str) -> None: ...
@@ -648,24 +648,24 @@ class Turns:
         spec, _ = checked_spec(kind, args, group, self.name, options, task, self._codec)
         token = self._token()
         name = new_name(kind, token) if name is None else checked_name("name", name)
-        return self._order(Spawn(token, (name,), spec, self._host.pack(kind)), Ref(name, self))
+        return self._request(Spawn(token, (name,), spec, self._host.pack(kind)), Ref(name, self))
 
     def stop_actor(self, name: str) -> Promise:
-        return self._order(Stop(self._token(), (name,)), None)
+        return self._request(Stop(self._token(), (name,)), None)
 
     def _token(self) -> str:
         return f"{self.rng.getrandbits(64):016x}"
 
-    def _order(self, order: Spawn | Stop, value: Ref[Any] | None) -> Promise:
+    def _request(self, request: Spawn | Stop, value: Ref[Any] | None) -> Promise:
         promise = Promise()
 
         def done(refusal: str) -> None:
             self._unfinished -= 1
             if refusal and not promise.waiters:
-                self.log(f"an order of {self.name} was refused: {refusal}")
+                self.log(f"a request of {self.name} was refused: {refusal}")
             promise.settle(value, InvalidInput(refusal) if refusal else None)
 
-        self._output(partial(self._host.order, order, done))
+        self._output(partial(self._host.request, request, done))
         return promise
 
     def _output(self, output: Callable[[], None]) -> None:

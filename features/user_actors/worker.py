@@ -132,9 +132,9 @@ class Incarnation:
         self._ending: tuple[TaskState, str] | None = None
         self._deadline_s = 0.0
         self._is_closed = self._has_backlog = self._has_stopped = False
-        #: Only the first order is in flight, which keeps their sequence. It is sent again at `_order_s`.
-        self._orders: deque[tuple[frames.Spawn | frames.Stop, Callable[[str], None]]] = deque()
-        self._order_s = 0.0
+        #: Only the first request is in flight, which keeps their sequence. It is sent again at `_request_s`.
+        self._requests: deque[tuple[frames.Spawn | frames.Stop, Callable[[str], None]]] = deque()
+        self._request_s = 0.0
 
     # -- events -------------------------------------------------------------------------------------------------------
 
@@ -156,9 +156,9 @@ class Incarnation:
         elif isinstance(message, frames.Found):
             self._caller.on_found(message.number, message.locations, now_s)
         elif isinstance(message, frames.Done):
-            if self._orders and self._orders[0][0].token == message.token and not message.is_busy:
-                self._order_s = now_s
-                self._orders.popleft()[1](message.refusal)
+            if self._requests and self._requests[0][0].token == message.token and not message.is_busy:
+                self._request_s = now_s
+                self._requests.popleft()[1](message.refusal)
         elif isinstance(message, frames.Fence):
             self._ending = (TaskState.FAILED, message.reason)
             self._close(message.reason)
@@ -184,9 +184,9 @@ class Incarnation:
             self._advance_shutdown(self._ending)
         if not self._is_closed and (self.state.begin_commit() or now_s >= self._report_s):
             self._report()
-        if self._orders and not self._is_closed and now_s >= self._order_s:
-            self._order_s = now_s + MAX_REPEAT_S
-            self._to_supervisor(frames.Delegate(self.task_id, self._orders[0][0]))
+        if self._requests and not self._is_closed and now_s >= self._request_s:
+            self._request_s = now_s + MAX_REPEAT_S
+            self._to_supervisor(frames.Delegate(self.task_id, self._requests[0][0]))
         if now_s >= self._tick_s:
             self._tick_s = now_s + TICK_S
             self._caller.on_tick(now_s)
@@ -205,7 +205,7 @@ class Incarnation:
 
     def _next_due_s(self) -> float:
         due_s = self._deadline_s if self._is_closed else min(self._report_s, self.inbox.due_s)
-        if self._caller.is_busy or self._orders or self._ending is not None:
+        if self._caller.is_busy or self._requests or self._ending is not None:
             due_s = min(due_s, self._tick_s)
         # The timers of an actor that has ended never fire, so they would stay due.
         timer_s = None if self._turns is None or self._turns.ending is not None else self._turns.next_timer_s
@@ -261,7 +261,7 @@ class Incarnation:
             ):
                 self._run_last_turn(turns)
             if self._now_s >= self._deadline_s or (
-                self.state.is_clean and not (awaits or self._caller.pending or self._orders)
+                self.state.is_clean and not (awaits or self._caller.pending or self._requests)
             ):
                 self._close(ending[1])
         if self._is_closed and (self._now_s >= self._deadline_s or not self._mailbox.sessions):
@@ -320,8 +320,8 @@ class Incarnation:
     def look_up(self, number: int, names: tuple[str, ...]) -> None:
         self._to_supervisor(frames.Lookup(self.task_id, number, names))
 
-    def order(self, order: frames.Spawn | frames.Stop, done: Callable[[str], None]) -> None:
-        self._orders.append((order, done))
+    def request(self, request: frames.Spawn | frames.Stop, done: Callable[[str], None]) -> None:
+        self._requests.append((request, done))
 
     def submit(self, call: Call) -> None:
         self._caller.submit(call, self._now_s)

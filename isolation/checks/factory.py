@@ -14,21 +14,21 @@ def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
     running: list[str] = []
     running_http_gauges: list[str] = []
 
-    def make_prober(order: StartCheck) -> Prober:
+    def make_prober(request: StartCheck) -> Prober:
         # Imported here, so that an agent without checks does not load TLS.
         from mesos_actor.isolation.checks.probers import CommandProber, ListenerProber, NetworkProber
         from mesos_actor.isolation.exec_sessions.target import Targets
 
         targets = Targets(work_dir, has_cgroups)
-        if order.sample is not None:
+        if request.sample is not None:
             from mesos_actor.isolation.checks.gauges import CommandGauge, HttpGauge
 
-            if order.check.kind == COMMAND:
-                return CommandGauge(order, targets, running, order.sample.gauge)
-            return HttpGauge(order, targets, running_http_gauges, order.sample.gauge)
+            if request.check.kind == COMMAND:
+                return CommandGauge(request, targets, running, request.sample.gauge)
+            return HttpGauge(request, targets, running_http_gauges, request.sample.gauge)
 
-        if order.purpose == LISTENERS:
-            return ListenerProber(order, targets)
-        return CommandProber(order, targets, running) if order.check.kind == COMMAND else NetworkProber(order, targets)
+        if request.purpose == LISTENERS:
+            return ListenerProber(request, targets)
+        return CommandProber(request, targets, running) if request.check.kind == COMMAND else NetworkProber(request, targets)
 
     return ChecksPort(make_prober)

@@ -122,8 +122,8 @@ def _in_metrics(text: str, selector: str) -> Iterator[float]:
 class CommandGauge(CommandProber):
     """Reads the standard output of a command that exits with status 0."""
 
-    def __init__(self, order: StartCheck, targets: Targets, running: list[str], gauge: Gauge) -> None:
-        super().__init__(order, targets, running)
+    def __init__(self, request: StartCheck, targets: Targets, running: list[str], gauge: Gauge) -> None:
+        super().__init__(request, targets, running)
         self._gauge = gauge
 
     def _follow(self, session: SessionProcess, results: deque[ExecResult]) -> Probe:
@@ -192,9 +192,9 @@ class _Received(io.BytesIO):
 class HttpGauge(NetworkProber):
     """Reads the body of a response with the status 200. Any number of services may ask one task, so they take turns."""
 
-    def __init__(self, order: StartCheck, targets: Targets, running: list[str], gauge: Gauge) -> None:
-        super().__init__(order, targets)
-        self._tenant = order.launch.tenant
+    def __init__(self, request: StartCheck, targets: Targets, running: list[str], gauge: Gauge) -> None:
+        super().__init__(request, targets)
+        self._tenant = request.launch.tenant
         self._running = running
         self._gauge = gauge
 

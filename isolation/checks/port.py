@@ -73,12 +73,12 @@ class ChecksPort(BasePort):
                 checks[message.purpose] = self._steps_of(sender, message)
                 self._step([checks[message.purpose]])
 
-    def _steps_of(self, agent: Address, order: StartCheck) -> Generator[int, None, None]:
-        if order.sample is not None:
-            return self._sample(agent, order, order.sample)
-        if order.purpose == LISTENERS:
-            return self._await_listener(agent, order)
-        return self._run(agent, order)
+    def _steps_of(self, agent: Address, request: StartCheck) -> Generator[int, None, None]:
+        if request.sample is not None:
+            return self._sample(agent, request, request.sample)
+        if request.purpose == LISTENERS:
+            return self._await_listener(agent, request)
+        return self._run(agent, request)
 
     def _step(self, batch: list[Generator[int, None, None]]) -> None:
         waits = [(check, self._next_wait_ms(check)) for check in batch]
@@ -106,14 +106,14 @@ class ChecksPort(BasePort):
             self._outlet.call_later((due_ms - now_ms) * 1_000, lambda: self._step(self._batches.pop(due_ms)))
         return self._batches[due_ms]
 
-    def _run(self, agent: Address, order: StartCheck) -> Generator[int, None, None]:
-        check = order.check
-        container_id = order.launch.container_id
+    def _run(self, agent: Address, request: StartCheck) -> Generator[int, None, None]:
+        check = request.check
+        container_id = request.launch.container_id
         last_code = None
         last_problem = ""
-        interval_ms = order.start_interval_ms or check.interval_ms
+        interval_ms = request.start_interval_ms or check.interval_ms
         yield from _pause(check.delay_ms)
-        with closing(self._make_prober(order)) as prober:
+        with closing(self._make_prober(request)) as prober:
             while True:
                 try:
                     outcome = yield from _timed(prober.probe(), check.timeout_ms)
@@ -125,21 +125,21 @@ class ChecksPort(BasePort):
                     code, text = outcome
                     is_on_loopback = isinstance(outcome, OnlyLoopback)
                     if code != last_code or not check.passes(code):
-                        self._outlet.send(agent, ProbeResult(container_id, order.purpose, code, text, is_on_loopback))
+                        self._outlet.send(agent, ProbeResult(container_id, request.purpose, code, text, is_on_loopback))
                     last_code = code
                     last_problem = ""
                     if check.passes(code):
                         interval_ms = check.interval_ms
                 yield from _pause(interval_ms)
 
-    def _await_listener(self, agent: Address, order: StartCheck) -> Generator[int, None, None]:
+    def _await_listener(self, agent: Address, request: StartCheck) -> Generator[int, None, None]:
         """Probe until something listens, and report that only if clients cannot reach it."""
-        container_id = order.launch.container_id
-        with closing(self._make_prober(order)) as prober:
+        container_id = request.launch.container_id
+        with closing(self._make_prober(request)) as prober:
             for pause_ms in LISTENER_PAUSES_MS:
                 yield from _pause(pause_ms)
                 try:
-                    code, text = yield from _timed(prober.probe(), order.check.timeout_ms)
+                    code, text = yield from _timed(prober.probe(), request.check.timeout_ms)
                 except Unavailable as error:
                     self._outlet.log("probe_skipped", "info", container=container_id, text=str(error))
                     continue
@@ -149,17 +149,17 @@ class ChecksPort(BasePort):
                 if code is not None:
                     return
 
-    def _sample(self, agent: Address, order: StartCheck, sample: SampleTask) -> Generator[int, None, None]:
+    def _sample(self, agent: Address, request: StartCheck, sample: SampleTask) -> Generator[int, None, None]:
         """Probe once. A task without checks gets no StopChecks, so this leaves nothing behind."""
         try:
-            with closing(self._make_prober(order)) as prober:
-                value_milli, error = yield from _timed(prober.probe(), order.check.timeout_ms)
+            with closing(self._make_prober(request)) as prober:
+                value_milli, error = yield from _timed(prober.probe(), request.check.timeout_ms)
             self._outlet.send(agent, sample.answer(value_milli, error))
         except Unavailable as problem:
             self._outlet.send(agent, sample.answer(None, str(problem)))
         finally:
             checks = self.checks.get(sample.container_id, {})
-            checks.pop(order.purpose, None)
+            checks.pop(request.purpose, None)
             if not checks:
                 self.checks.pop(sample.container_id, None)
 

@@ -54,11 +54,11 @@ def take_turn(probe: Probe, tenant: str, running: list[str]) -> Probe:
 class CommandProber:
     """`running` has the tenant of each running command probe, and is shared by all probers of the agent."""
 
-    def __init__(self, order: StartCheck, targets: Targets, running: list[str]) -> None:
-        own = order.launch.command
-        check = order.check
+    def __init__(self, request: StartCheck, targets: Targets, running: list[str]) -> None:
+        own = request.launch.command
+        check = request.check
         command = replace(own, argv=check.argv, shell=False, env=own.env | dict(check.env), input=False)
-        self._spawn = SpawnExec(_NO_ID, "", replace(order.launch, command=command), order.pid)
+        self._spawn = SpawnExec(_NO_ID, "", replace(request.launch, command=command), request.pid)
         self._targets = targets
         self._running = running
 
@@ -119,9 +119,9 @@ class ListenerProber:
     """Looks where a port is bound, without connecting: a program that has no check expects no probes. The code is None
     while nothing listens, and 1 if clients cannot reach what does."""
 
-    def __init__(self, order: StartCheck, targets: Targets) -> None:
-        self._port = order.check.port
-        self._network = TaskNetwork(order.launch, order.pid, targets)
+    def __init__(self, request: StartCheck, targets: Targets) -> None:
+        self._port = request.check.port
+        self._network = TaskNetwork(request.launch, request.pid, targets)
 
     def probe(self) -> Probe:
         own_address = yield from self._network.own_address()
@@ -160,10 +160,10 @@ def _tls_context() -> ssl.SSLContext:
 class NetworkProber:
     """Opens a new connection for each probe, so that a task which no longer accepts connections fails."""
 
-    def __init__(self, order: StartCheck, targets: Targets) -> None:
-        self._check = check = order.check
-        self._network = TaskNetwork(order.launch, order.pid, targets)
-        self._is_for_clients = order.is_for_clients
+    def __init__(self, request: StartCheck, targets: Targets) -> None:
+        self._check = check = request.check
+        self._network = TaskNetwork(request.launch, request.pid, targets)
+        self._is_for_clients = request.is_for_clients
         self._loopback = LOOPBACK_IPV6 if check.ipv6 else LOOPBACK
         host = f"{'[::1]' if check.ipv6 else '127.0.0.1'}:{check.port}"
         own = (("Host", host), ("User-Agent", "mesos-actor-check"), ("Accept", "*/*"), ("Connection", "close"))

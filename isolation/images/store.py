@@ -48,7 +48,7 @@ from mesos_actor.isolation.images.registry import RegistryOptions, RegistrySourc
 from mesos_actor.isolation.images.rootfs import RootfsPlan, StoredLayer
 from mesos_actor.isolation.images.source import ImageSource, LayerBlob, Resolved, disk_source
 from mesos_actor.isolation.images.tar import ByteSource
-from mesos_actor.isolation.images.unpack import LayerOrder, Unpack, Unpacked, checked_record_bytes, unpack_here
+from mesos_actor.isolation.images.unpack import LayerRequest, Unpack, Unpacked, checked_record_bytes, unpack_here
 from mesos_actor.isolation.inside import closed_after, remove_all
 from mesos_actor.isolation.pipeline.fetch_context import current_context
 from mesos_actor.isolation.pipeline.helper_process import FetchError
@@ -355,7 +355,7 @@ class ImageStore:
         what = f"{image}: layer {layer.diff_id[:19]}"
         files = staging / layer.diff_id.replace(":", "-") / "fs"
         files.mkdir(parents=True, mode=0o700)
-        order = LayerOrder(
+        request = LayerRequest(
             what=what,
             path=str(files),
             digest=layer.digest,
@@ -363,7 +363,7 @@ class ImageStore:
             diff_id=layer.diff_id,
             limits=self._limits,
         )
-        return self._unpack_layer(stream, order)
+        return self._unpack_layer(stream, request)
 
     def _commit_layers(self, new: Mapping[str, Unpacked], image: StoredImage, staging: Path) -> None:
         """Give the staged layers their final names, and the image a record that keeps them."""

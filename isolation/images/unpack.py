@@ -37,7 +37,7 @@ from mesos_actor.isolation.images.tar import (
     TarReader,
 )
 from mesos_actor.isolation.inside import closed_after
-from mesos_actor.isolation.pipeline.helper_process import FetchError, TooLarge, answer, order_of, run_in_helper
+from mesos_actor.isolation.pipeline.helper_process import FetchError, TooLarge, answer, request_of, run_in_helper
 
 WHITEOUT = ".wh."
 OPAQUE = ".wh..wh..opq"
@@ -378,7 +378,7 @@ MAX_MEMORY_BYTES = 1 << 30
 _PROGRAM = "from mesos_actor.isolation.images.unpack import main; main()"
 
 
-class LayerOrder(msgspec.Struct, frozen=True, kw_only=True):
+class LayerRequest(msgspec.Struct, frozen=True, kw_only=True):
     """A request to unpack a layer into the empty directory `path` and verify it. `what` names the layer in errors."""
 
     what: str
@@ -389,20 +389,20 @@ class LayerOrder(msgspec.Struct, frozen=True, kw_only=True):
     limits: UnpackLimits
 
 
-Unpack = Callable[[ByteSource, LayerOrder], Unpacked]
+Unpack = Callable[[ByteSource, LayerRequest], Unpacked]
 """An unpack function. Raises ImageError, after which the directory must be discarded."""
 
 
-def unpack_here(blob: ByteSource, order: LayerOrder) -> Unpacked:
+def unpack_here(blob: ByteSource, request: LayerRequest) -> Unpacked:
     """Unpack and verify the layer in this thread."""
-    what = order.what
-    plain = Layer(Blob(blob, what, order.digest, order.size_bytes), what, order.diff_id, order.limits)
-    unpacked = LayerUnpacker(order.path, what, order.limits).run(TarReader(plain, what))
+    what = request.what
+    plain = Layer(Blob(blob, what, request.digest, request.size_bytes), what, request.diff_id, request.limits)
+    unpacked = LayerUnpacker(request.path, what, request.limits).run(TarReader(plain, what))
     plain.finish()
     return unpacked
 
 
-def unpack_in_helper(blob: ByteSource, order: LayerOrder) -> Unpacked:
+def unpack_in_helper(blob: ByteSource, request: LayerRequest) -> Unpacked:
     """Unpack and verify the layer in a helper process. It keeps our privileges, because files have many owners."""
     from mesos_actor.isolation.pipeline.fetch_context import (
         current_context,  # the helper, which starts for each layer, does without it
@@ -410,22 +410,22 @@ def unpack_in_helper(blob: ByteSource, order: LayerOrder) -> Unpacked:
 
     try:
         return msgspec.convert(
-            run_in_helper(_PROGRAM, order, blob, order.path, current_context().cancelled, is_file=False), Unpacked
+            run_in_helper(_PROGRAM, request, blob, request.path, current_context().cancelled, is_file=False), Unpacked
         )
     except TooLarge as error:
         raise ImageTooLarge(str(error)) from None
     except FetchError as error:
         text = str(error)
-        raise ImageError(text if text.startswith(order.what) else f"{order.what}: {text}", error.full) from None
+        raise ImageError(text if text.startswith(request.what) else f"{request.what}: {text}", error.full) from None
 
 
 def main() -> None:
     """Entry point of the helper process."""
-    order = msgspec.convert(order_of(), LayerOrder)
+    request = msgspec.convert(request_of(), LayerRequest)
 
     def work(blob: IO[bytes]) -> Unpacked:
         try:
-            return unpack_here(blob, order)
+            return unpack_here(blob, request)
         except ImageTooLarge as error:
             raise TooLarge(str(error)) from None
         except ImageError as error:

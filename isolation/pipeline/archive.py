@@ -21,8 +21,8 @@ from mesos_actor.isolation.images.blob import Blob, IsalError, decompressed
 from mesos_actor.isolation.images.directory import Parts
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, ByteSource, TarReader
-from mesos_actor.isolation.pipeline.fetch_target import ArchiveOrder, FetchTarget, is_zip, relative_parts
-from mesos_actor.isolation.pipeline.helper_process import FetchError, answer, order_of
+from mesos_actor.isolation.pipeline.fetch_target import ArchiveRequest, FetchTarget, is_zip, relative_parts
+from mesos_actor.isolation.pipeline.helper_process import FetchError, answer, request_of
 
 MAX_MEMORY_BYTES = 256 << 20
 """Data memory limit of the helper. A zip with 200,000 members needs 115 MiB, `xz -9` needs 65 MiB."""
@@ -119,11 +119,11 @@ def _check_count(count: int, max_members: int) -> None:
 
 def main() -> None:
     """Entry point of the helper process."""
-    order = msgspec.convert(order_of(), ArchiveOrder)
+    request = msgspec.convert(request_of(), ArchiveRequest)
 
     def work(archive: IO[bytes]) -> int:
-        with FetchTarget(".", order.max_bytes, lambda: None, entry_bytes=order.entry_bytes) as target:
-            unpack(order.name, archive, target, order.below, order.max_members)
-            return order.max_bytes - target.left_bytes
+        with FetchTarget(".", request.max_bytes, lambda: None, entry_bytes=request.entry_bytes) as target:
+            unpack(request.name, archive, target, request.below, request.max_members)
+            return request.max_bytes - target.left_bytes
 
-    answer(work, MAX_MEMORY_BYTES, order.user)
+    answer(work, MAX_MEMORY_BYTES, request.user)

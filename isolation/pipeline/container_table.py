@@ -141,7 +141,7 @@ class ContainerTable:
         self.client.start(outlet)
 
     def flush(self, at_once: bool = False) -> None:
-        """Send the waiting orders to the launcher."""
+        """Send the waiting requests to the launcher."""
         if self._forgotten:
             self.client.forget(self._forgotten, may_wait=not at_once)
             self._forgotten = []

@@ -27,7 +27,7 @@ from mesos_actor.isolation.pipeline.helper_process import (
     FetchError,
     SourceAway,
     answer,
-    order_of,
+    request_of,
 )
 from mesos_actor.isolation.urls import UntrustedCertificate, UrlError, UrlOpener, make_tls_context
 
@@ -112,20 +112,20 @@ def _describe_failure(error: HTTPError) -> str:
 
 def main() -> None:
     """Entry point of the helper process."""
-    order = order_of()
+    request = request_of()
     threading.stack_size(_STACK_BYTES)  # by default `ulimit -s`, which counts towards MAX_MEMORY_BYTES
-    os.environ.update(order["environment"])
-    if order["avoids_loopback"]:
+    os.environ.update(request["environment"])
+    if request["avoids_loopback"]:
         sys.addaudithook(partial(refuse_loopback, _proxy_ports()))
     tls = None
-    if order["user"] is not None:  # who may be unable to read the agent's modules and SSL_CERT_FILE
+    if request["user"] is not None:  # who may be unable to read the agent's modules and SSL_CERT_FILE
         "".encode("idna")
         tls = make_tls_context()
 
-    with connecting_from(Outlet(*order["outlet"])) if order["outlet"] else nullcontext() as connect:
+    with connecting_from(Outlet(*request["outlet"])) if request["outlet"] else nullcontext() as connect:
 
         def work(target: IO[bytes]) -> None:
             with open(target.fileno(), "wb", closefd=False) as file:
-                download(order["url"], file, order["max_bytes"], order["stall_s"], tls, connect)
+                download(request["url"], file, request["max_bytes"], request["stall_s"], tls, connect)
 
-        answer(work, MAX_MEMORY_BYTES, order["user"])
+        answer(work, MAX_MEMORY_BYTES, request["user"])

@@ -33,7 +33,7 @@ from mesos_actor.isolation.launcher.output_note import add_warning
 from mesos_actor.isolation.outlet import Outlet
 from mesos_actor.isolation.pipeline.fetch_context import current_context
 from mesos_actor.isolation.pipeline.fetch_target import (
-    ArchiveOrder,
+    ArchiveRequest,
     FetchTarget,
     is_archive,
     is_zip,
@@ -191,7 +191,7 @@ class Downloads:
         import tempfile  # most agents never download
 
         context = current_context()
-        order = {
+        request = {
             "url": uri.path,
             "max_bytes": max_bytes,
             **access,
@@ -201,19 +201,19 @@ class Downloads:
         with tempfile.TemporaryFile(dir=sandbox.parent) as file:
             self._in_use[sandbox] = file
             with context.fetching(f"downloading {public_name(uri)}") as progress:
-                context.retry(partial(_attempt_download, order, file, cancelled, progress))
+                context.retry(partial(_attempt_download, request, file, cancelled, progress))
             with reopened(file.fileno()) as content:
                 verify(content, uri.sha256)
             self._in_use[sandbox] = content = reopened(file.fileno())
             return content
 
 
-def _attempt_download(order: object, file: IO[bytes], cancelled: threading.Event, progress: Progress) -> None:
+def _attempt_download(request: object, file: IO[bytes], cancelled: threading.Event, progress: Progress) -> None:
     def has_advanced() -> bool:
         return progress.count(os.fstat(file.fileno()).st_size)
 
     try:
-        run_in_helper(_PROGRAM, order, file, "/", cancelled, is_file=True, has_advanced=has_advanced)
+        run_in_helper(_PROGRAM, request, file, "/", cancelled, is_file=True, has_advanced=has_advanced)
     except SourceAway:
         has_advanced()
         file.truncate(0)  # the next attempt begins again, and many launches may wait for theirs
@@ -392,7 +392,7 @@ def _store(
         below = ()
         if not (uri.auto_extract and is_archive(name)):
             return
-    order = ArchiveOrder(
+    request = ArchiveRequest(
         name=name.encode(errors="replace").decode(),
         below=below,
         max_bytes=target.left_bytes,
@@ -401,28 +401,28 @@ def _store(
         user=user,
     )
     if isinstance(source, HostFile):
-        target.left_bytes -= _unpack_host_file(source, order, sandbox, cancelled)
+        target.left_bytes -= _unpack_host_file(source, request, sandbox, cancelled)
         return
 
     os.lseek(source.fileno(), 0, os.SEEK_SET)  # the helper shares the descriptor's position, not the buffer's
-    target.left_bytes -= unpack_in_helper(source, order, sandbox, cancelled)
+    target.left_bytes -= unpack_in_helper(source, request, sandbox, cancelled)
 
 
-def _unpack_host_file(source: HostFile, order: ArchiveOrder, sandbox: str, cancelled: threading.Event) -> int:
+def _unpack_host_file(source: HostFile, request: ArchiveRequest, sandbox: str, cancelled: threading.Event) -> int:
     """A tar archive is piped to its unpacker. A zip is read from its end, so it is first copied, like a download."""
     import tempfile  # most agents never unpack
 
     source.seek(0)
-    is_a_zip = is_zip(order.name, source.read(4))
+    is_a_zip = is_zip(request.name, source.read(4))
     source.seek(0)
     if not is_a_zip:
-        return unpack_in_helper(source, order, sandbox, cancelled, is_file=False)
+        return unpack_in_helper(source, request, sandbox, cancelled, is_file=False)
 
-    max_bytes = 2 * order.max_bytes + _CHUNK_BYTES  # a zip of small files is larger than they are
+    max_bytes = 2 * request.max_bytes + _CHUNK_BYTES  # a zip of small files is larger than they are
     with tempfile.TemporaryFile(dir=Path(sandbox).parent) as copy:
         while chunk := source.read(_CHUNK_BYTES):
             if copy.tell() + len(chunk) > max_bytes:
-                raise FetchError(f"more than {order.max_bytes} bytes, the bound for what is fetched here")
+                raise FetchError(f"more than {request.max_bytes} bytes, the bound for what is fetched here")
             copy.write(chunk)
         copy.seek(0)
-        return unpack_in_helper(copy, order, sandbox, cancelled)
+        return unpack_in_helper(copy, request, sandbox, cancelled)

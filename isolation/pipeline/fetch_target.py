@@ -178,7 +178,7 @@ def is_zip(name: str, start: bytes) -> bool:
 _PROGRAM = "from mesos_actor.isolation.pipeline.archive import main; main()"
 
 
-class ArchiveOrder(msgspec.Struct, frozen=True, kw_only=True):
+class ArchiveRequest(msgspec.Struct, frozen=True, kw_only=True):
     """A request to unpack the archive `name` into the sandbox subdirectory `below`."""
 
     name: str
@@ -191,8 +191,8 @@ class ArchiveOrder(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def unpack_in_helper(
-    archive: IO[bytes], order: ArchiveOrder, sandbox: str, cancelled: threading.Event, *, is_file: bool = True
+    archive: IO[bytes], request: ArchiveRequest, sandbox: str, cancelled: threading.Event, *, is_file: bool = True
 ) -> int:
     """Unpack the open file `archive`, or without `is_file` the stream. Blocks; ends the process when `cancelled` is
     set. Returns how many bytes were written. Raises FetchError, OSError."""
-    return int(run_in_helper(_PROGRAM, order, archive, sandbox, cancelled, is_file=is_file))
+    return int(run_in_helper(_PROGRAM, request, archive, sandbox, cancelled, is_file=is_file))

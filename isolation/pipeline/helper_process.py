@@ -63,7 +63,7 @@ class SourceAway(FetchError):
 
 def run_in_helper(
     program: str,
-    order: Any,
+    request: Any,
     source: IO[bytes] | ByteSource,
     cwd: str,
     cancelled: threading.Event,
@@ -71,7 +71,7 @@ def run_in_helper(
     is_file: bool,
     has_advanced: Callable[[], bool] = lambda: False,
 ) -> Any:
-    """Run `program`, Python code that ends by calling `answer`, with the request `order` in the directory `cwd`.
+    """Run `program`, Python code that ends by calling `answer`, with `request` in the directory `cwd`.
     `source` is its standard input: an open file, or a stream to pipe in if `is_file` is False. Blocks, and kills the
     process when `cancelled` is set. The time limit begins again whenever `has_advanced`, which is polled, says so.
     Returns the reply.
@@ -79,7 +79,7 @@ def run_in_helper(
     Raises FetchError, OSError if the process cannot start, and any error from reading `source`.
     """
     program = with_packages(program, "msgspec", "urllib3", "isal", "zstandard", "jinja2", "markupsafe")
-    command, env = own_python("-c", program, env={**_MALLOC_SETTINGS, "ORDER": msgspec.json.encode(order).decode()})
+    command, env = own_python("-c", program, env={**_MALLOC_SETTINGS, "ORDER": msgspec.json.encode(request).decode()})
     process = subprocess.Popen(
         command,
         stdin=source if is_file else subprocess.PIPE,  # type: ignore[arg-type]
@@ -161,7 +161,7 @@ def _why(status: int, err: bytes) -> str:
 # -- in the helper process --------------------------------------------------------------------------------------------
 
 
-def order_of() -> Any:
+def request_of() -> Any:
     """The request passed to this helper process."""
     return json.loads(os.environ["ORDER"])
 

@@ -25,8 +25,8 @@ PULLS_PER_TENANT = 8
 """At a time. Further pulls wait for their turn."""
 LINGER_US = 10_000_000
 """A pull outlasts its last waiter by this time, so that a task that is placed again finds the pull running."""
-ORDER_TIMEOUT_US = 60_000_000
-"""The leader no longer waits for a pull if it has not repeated its order for this long."""
+REQUEST_TIMEOUT_US = 60_000_000
+"""The leader no longer waits for a pull if it has not repeated its request for this long."""
 
 Then = Callable[[IsolatorError | None], None]
 
@@ -81,8 +81,8 @@ class Pulls:
         self._threads = Threads(PULLS_PER_TENANT, "pull")
         self._running: dict[_Key, _Pull] = {}
         self._awaited: dict[ContainerId, _Pull] = {}
-        #: How often the leader has sent each of its open orders.
-        self._orders: dict[ContainerId, int] = {}
+        #: How often the leader has sent each of its open requests.
+        self._requests: dict[ContainerId, int] = {}
 
     def close(self) -> None:
         self._threads.close()
@@ -123,27 +123,27 @@ class Pulls:
         progress = pull.context.progress
         return None if progress is None else progress.report()
 
-    def answer_order(self, order: FindDigest, send: Callable[[ImageLookedUp], None]) -> None:
-        """Pull an image ahead of its task, for as long as the leader repeats the order. A repeat gets the progress."""
-        lookup_id = order.launch.container_id
+    def answer_request(self, request: FindDigest, send: Callable[[ImageLookedUp], None]) -> None:
+        """Pull an image ahead of its task, for as long as the leader repeats the request. A repeat gets the progress."""
+        lookup_id = request.launch.container_id
 
         def on_end(error: IsolatorError | None) -> None:
-            del self._orders[lookup_id]
+            del self._requests[lookup_id]
             send(ImageLookedUp(lookup_id, error="" if error is None else error.text[:MAX_ERROR_CHARS]))
 
         def leave_unless_repeated(count: int) -> None:
-            if self._orders.get(lookup_id) == count:
+            if self._requests.get(lookup_id) == count:
                 self.leave(lookup_id)
 
-        if lookup_id not in self._orders:
-            if order.is_repeat:  # it has crossed the answer
+        if lookup_id not in self._requests:
+            if request.is_repeat:  # it has crossed the answer
                 return
-            self.wait(order.launch, on_end)
+            self.wait(request.launch, on_end)
         elif report := self.report(lookup_id):
             send(ImageLookedUp(lookup_id, fetch=report.state, progress=report.text[:MAX_ERROR_CHARS]))
 
-        self._orders[lookup_id] = self._orders.get(lookup_id, 0) + 1
-        self._outlet.call_later(ORDER_TIMEOUT_US, partial(leave_unless_repeated, self._orders[lookup_id]))
+        self._requests[lookup_id] = self._requests.get(lookup_id, 0) + 1
+        self._outlet.call_later(REQUEST_TIMEOUT_US, partial(leave_unless_repeated, self._requests[lookup_id]))
 
     def _cancel_if_unwanted(self, pull: _Pull, departures: int) -> None:
         if not pull.waiters and pull.departures == departures and self._running.get(pull.key) is pull:

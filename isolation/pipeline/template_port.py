@@ -31,12 +31,12 @@ NOBODY = 65_534
 _PROGRAM = "from mesos_actor.isolation.pipeline.template_process import main; main()"
 
 
-def render_files(work_dir: Path, order: RenderTemplates) -> TemplatesRendered:
-    """Carry out `order`. Blocks, and never raises."""
-    launch = order.launch
+def render_files(work_dir: Path, request: RenderTemplates) -> TemplatesRendered:
+    """Carry out `request`. Blocks, and never raises."""
+    launch = request.launch
     try:
-        texts = _rendered(launch, order.facts)
-        if order.is_running:
+        texts = _rendered(launch, request.facts)
+        if request.is_running:
             _replace_files(sandbox_of(work_dir, launch.framework_id, launch.container_id), launch, texts)
     except (FetchError, MesosActorError, OSError, msgspec.ValidationError) as error:
         return TemplatesRendered(launch.container_id, error=f"template: {error}")

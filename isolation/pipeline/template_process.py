@@ -12,7 +12,7 @@ from typing import IO, Any
 import jinja2.debug  # Jinja imports it at the first error, when no file can be opened
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
-from mesos_actor.isolation.pipeline.helper_process import FetchError, answer, order_of
+from mesos_actor.isolation.pipeline.helper_process import FetchError, answer, request_of
 
 NAMES = ("port", "host", "copy", "service", "env")
 """What a template sees."""
@@ -86,4 +86,4 @@ def main() -> None:
 
     environment().from_string('{{ "a" | pprint | wordwrap }}').render()  # loads the modules that Jinja imports late
     # Not nice: a proxy must follow within the shutdown delay, also on a busy host.
-    answer(work, MAX_MEMORY_BYTES, order_of(), niceness=0)
+    answer(work, MAX_MEMORY_BYTES, request_of(), niceness=0)

@@ -69,11 +69,11 @@ class Collector:
         self._usages: dict[str, DiskUsage] = {}
         self._headroom_due_s = 0.0
 
-    def collect(self, order: CollectGarbage) -> GarbageCollected:
+    def collect(self, request: CollectGarbage) -> GarbageCollected:
         """Remove the sandboxes whose time is over, and old ones that take the headroom."""
         self._usages.clear()
-        is_kept = self._keeping(order.keep)
-        due = self._ages.take_due(time.time(), order.max_age_ms / 1_000, is_kept, MAX_DELETIONS)
+        is_kept = self._keeping(request.keep)
+        due = self._ages.take_due(time.time(), request.max_age_ms / 1_000, is_kept, MAX_DELETIONS)
         removed = []
         failed = 0
         for sandbox in due:
@@ -89,35 +89,35 @@ class Collector:
 
         self._ages.count -= len(removed)
         try:
-            removed += self._keep_headroom(order)
+            removed += self._keep_headroom(request)
         except OSError as error:
             self.errors.append(f"{error.filename}: {error.strerror}")
 
         self._save_removals()
-        return GarbageCollected(tuple(removed), failed, self._ages.count, self._find_vanished(order.frameworks))
+        return GarbageCollected(tuple(removed), failed, self._ages.count, self._find_vanished(request.frameworks))
 
     def _keep_headroom(self, collection: CollectGarbage) -> tuple[ContainerId, ...]:
         space = space_of(self._work_dir)
-        order = MakeRoom(space.size_bytes // HEADROOM_SHARE, keep=collection.keep, unfetched=collection.unfetched)
-        missing = order.wanted - space.free_bytes
+        request = MakeRoom(space.size_bytes // HEADROOM_SHARE, keep=collection.keep, unfetched=collection.unfetched)
+        missing = request.wanted - space.free_bytes
         if missing <= 0 or time.monotonic() < self._headroom_due_s:
             return ()
 
         # Caches give way only in place of sandboxes. Otherwise a well-filled laptop would never keep an image.
-        paths = self._find_ended(order, HEADROOM_MIN_AGE_S)
-        size_of = partial(self._size_of, order, paths)
-        without_caches = decide_what_goes(order, missing, has_caches=False, ended=list(paths), size_of=size_of)
+        paths = self._find_ended(request, HEADROOM_MIN_AGE_S)
+        size_of = partial(self._size_of, request, paths)
+        without_caches = decide_what_goes(request, missing, has_caches=False, ended=list(paths), size_of=size_of)
         if without_caches.action is Action.NOTHING:
             self._headroom_due_s = time.monotonic() + HEADROOM_PAUSE_S
             return ()
-        return self._free_room(order, HEADROOM_MIN_AGE_S).removed
+        return self._free_room(request, HEADROOM_MIN_AGE_S).removed
 
-    def make_room(self, order: MakeRoom) -> RoomMade:
+    def make_room(self, request: MakeRoom) -> RoomMade:
         """Free what `decide_what_goes` allows."""
         self.hurry.clear()
-        discarded = self._discard(order)
+        discarded = self._discard(request)
         try:
-            made = self._free_room(order)
+            made = self._free_room(request)
         except OSError as error:
             self.errors.append(f"{error.filename}: {error.strerror}")
             made = RoomMade()
@@ -125,55 +125,55 @@ class Collector:
         self._save_removals()
         return RoomMade((*discarded, *made.removed), made.has_freed, made.to_kill)
 
-    def _discard(self, order: MakeRoom) -> list[ContainerId]:
+    def _discard(self, request: MakeRoom) -> list[ContainerId]:
         discarded = []
-        for framework_id, name in order.discard:
+        for framework_id, name in request.discard:
             with contextlib.suppress(InvalidInput):  # an invalid id has no sandbox
                 path = sandbox_of(self._work_dir, framework_id, name)
                 if os.path.lexists(path) and not self._is_live(name) and self._remove(path, is_for_room=True):
                     discarded.append(name)
         return discarded
 
-    def _free_room(self, order: MakeRoom, min_age_s: float = 0) -> RoomMade:
-        wanted = wanted_room(order, self._free(order))
+    def _free_room(self, request: MakeRoom, min_age_s: float = 0) -> RoomMade:
+        wanted = wanted_room(request, self._free(request))
         caches = deque(self._caches)
         paths: dict[ContainerId, str] = {}
         has_freed = False
         while True:
-            missing = wanted - self._free(order)
+            missing = wanted - self._free(request)
             if missing > 0 and not caches:  # not sooner: a scan takes time, in which a task may fill the disk
-                paths = self._find_ended(order, min_age_s)
-            size_of = partial(self._size_of, order, paths)
-            decision = decide_what_goes(order, missing, bool(caches), list(paths), size_of)
+                paths = self._find_ended(request, min_age_s)
+            size_of = partial(self._size_of, request, paths)
+            decision = decide_what_goes(request, missing, bool(caches), list(paths), size_of)
             if decision.action is not Action.SHRINK_CACHES:
                 break
-            has_freed |= self._shrink(caches.popleft(), EVERYTHING_BYTES if order.counts_inodes else missing)
+            has_freed |= self._shrink(caches.popleft(), EVERYTHING_BYTES if request.counts_inodes else missing)
 
         if decision.action is Action.KILL_TASK:
             return RoomMade((), has_freed, to_kill=decision.containers[0])
 
         removed = []
         for name in decision.containers:
-            if self._free(order) >= wanted or self.stop.is_set():  # whoever filled the disk may have cleaned up
+            if self._free(request) >= wanted or self.stop.is_set():  # whoever filled the disk may have cleaned up
                 break
             if self._remove(paths[name], is_for_room=True):
                 removed.append(name)
         return RoomMade(tuple(removed), has_freed or bool(removed))
 
-    def _size_of(self, order: MakeRoom, paths: dict[ContainerId, str], name: ContainerId) -> int:
+    def _size_of(self, request: MakeRoom, paths: dict[ContainerId, str], name: ContainerId) -> int:
         usage = self._measure(paths[name])
-        return usage.entries if order.counts_inodes else usage.used_bytes
+        return usage.entries if request.counts_inodes else usage.used_bytes
 
-    def _find_ended(self, order: MakeRoom, min_age_s: float) -> dict[ContainerId, str]:
+    def _find_ended(self, request: MakeRoom, min_age_s: float) -> dict[ContainerId, str]:
         """Return the paths of the sandboxes that have been out of use for `min_age_s`, oldest first."""
         now_s = time.time()
-        empty_since_s = now_s if order.counts_inodes else 0
-        ended = sorted(self._ages.scan(now_s, empty_since_s, self._keeping(order.keep)))
+        empty_since_s = now_s if request.counts_inodes else 0
+        ended = sorted(self._ages.scan(now_s, empty_since_s, self._keeping(request.keep)))
         self._ages.scan_soon()
         if min_age_s:
             ended = [sandbox for sandbox in ended if sandbox.stamp.ended_s <= now_s - min_age_s]
 
-        ids = _names_of(order.unfetched)
+        ids = _names_of(request.unfetched)
         return {ContainerId(ids.get(sandbox.name, sandbox.name)): sandbox.path for sandbox in ended}
 
     def _keeping(self, keep: Iterable[ContainerId]) -> Callable[[str], bool]:
@@ -181,9 +181,9 @@ class Collector:
         self._ages.in_use = names
         return lambda name: name in names or self._is_live(ContainerId(name)) or self.stop.is_set()
 
-    def _free(self, order: MakeRoom) -> int:
+    def _free(self, request: MakeRoom) -> int:
         space = space_of(self._work_dir)
-        return space.free_inodes if order.counts_inodes else space.free_bytes
+        return space.free_inodes if request.counts_inodes else space.free_bytes
 
     def _shrink(self, cache: ShrinkCache, missing_bytes: int) -> bool:
         try:

@@ -1,6 +1,6 @@
 """The privileged process of a reused container, which gives it each task's directories, streams and cgroup.
 
-It takes orders only from the launcher: what the runner sends is never interpreted.
+It takes requests only from the launcher: what the runner sends is never interpreted.
 """
 
 # ruff: noqa: PTH120

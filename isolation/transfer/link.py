@@ -55,14 +55,14 @@ class Surroundings(NamedTuple):
 
 
 class Side:
-    """The port's thread replaces `order` and sets `is_ended`; the side's own thread replaces `report`."""
+    """The port's thread replaces `request` and sets `is_ended`; the side's own thread replaces `report`."""
 
-    def __init__(self, order: RunTransfer, volumes: Sequence[Path], surroundings: Surroundings) -> None:
-        self.order = order
+    def __init__(self, request: RunTransfer, volumes: Sequence[Path], surroundings: Surroundings) -> None:
+        self.request = request
         self.volumes = volumes
         self.surroundings = surroundings
         self.is_ended = False
-        self.report = TransferReport(order.move.move_id)
+        self.report = TransferReport(request.move.move_id)
         self.alive_s = time.monotonic()
         """When its thread last showed that no disk holds it up."""
 
@@ -106,23 +106,23 @@ async def _next_frame(side: Side, inbox: asyncio.Queue[bytes]) -> bytes | None:
 async def send(side: Side) -> None:
     """Answer the target until the move is over."""
     survey = survey_volumes(side.volumes, side.check_wanted)
-    survey.accounts = list(describe_accounts(side.order.users, side.surroundings.ranges))
-    await side.wait_until(lambda: side.order.peer.key)
+    survey.accounts = list(describe_accounts(side.request.users, side.surroundings.ranges))
+    await side.wait_until(lambda: side.request.peer.key)
 
     requests: asyncio.Queue[bytes] = asyncio.Queue(2 * WINDOW)
-    listener = LaneListener(side.surroundings.host, (0,), side.order.peer.key, NUMBER_BYTES, _keep_newest(requests))
+    listener = LaneListener(side.surroundings.host, (0,), side.request.peer.key, NUMBER_BYTES, _keep_newest(requests))
     with closing(listener), closing(_batches(side)) as batches:
         side.update(key=listener.key, endpoint=listener.endpoint, total_bytes=sum(survey.used_bytes))
         frames = {0: bytes(NUMBER_BYTES) + msgpack.encode(survey)}
         newest = 0
         while True:
-            side.update(is_ready=side.order.is_unused)
+            side.update(is_ready=side.request.is_unused)
             request = await _next_frame(side, requests)
             if request is None:
                 continue
 
             number = int.from_bytes(request)
-            while side.order.is_unused and newest < number <= newest + WINDOW:
+            while side.request.is_unused and newest < number <= newest + WINDOW:
                 newest += 1
                 frames[newest] = newest.to_bytes(NUMBER_BYTES) + msgpack.encode(next(batches, []))
                 frames.pop(newest - WINDOW, None)
@@ -167,8 +167,8 @@ class _Download:
         self._flow = Flow.between_hosts(MAX_WINDOW_BYTES)
         self._download = Download(self._flow, 0, CHUNK_BYTES, CHUNK_BYTES)
         self._arrived: deque[bytes] = deque()
-        self._endpoint = side.order.peer.endpoint
-        problem = dialer.dial(_SOURCE, self._endpoint, side.order.peer.key, _keep_newest(self._inbox))
+        self._endpoint = side.request.peer.endpoint
+        problem = dialer.dial(_SOURCE, self._endpoint, side.request.peer.key, _keep_newest(self._inbox))
         if problem:
             raise InvalidInput(f"cannot connect to the old host: {problem}")
 
@@ -202,13 +202,13 @@ async def receive(side: Side) -> None:
     """Check that the volumes can be taken, wait until their users have stopped, and copy them to the disk."""
     with closing(LaneDialer(MAX_FRAME_BYTES, routes=side.surroundings.routes)) as dialer:
         side.update(key=dialer.key)
-        await side.wait_until(lambda: side.order.peer.endpoint)
+        await side.wait_until(lambda: side.request.peer.endpoint)
         download = _Download(side, dialer)
         survey = msgpack.decode(await download.fetch(), type=Survey)
         _check_room(side, survey)
-        owners = Owners(survey, side.order.users, side.surroundings.ranges)
+        owners = Owners(survey, side.request.users, side.surroundings.ranges)
         side.update(is_ready=True)
-        await side.wait_until(lambda: side.order.peer.is_ready)
+        await side.wait_until(lambda: side.request.peer.is_ready)
 
         decoder = msgpack.Decoder(list[Record])
         with closing(VolumeWriter(side.volumes, owners)) as writer:

@@ -49,31 +49,31 @@ class TransfersPort(BasePort):
         elif isinstance(message, EndTransfer) and message.move_id in self._sides:
             self._sides.pop(message.move_id).is_ended = True
 
-    def _continue(self, order: RunTransfer) -> TransferReport:
-        move_id = order.move.move_id
+    def _continue(self, request: RunTransfer) -> TransferReport:
+        move_id = request.move.move_id
         if move_id not in self._sides:
-            self._sides[move_id] = self._begin(order)
+            self._sides[move_id] = self._begin(request)
         side = self._sides[move_id]
-        side.order = order
+        side.request = request
 
         report = side.report
         if not (report.digest or report.error) and time.monotonic() - side.alive_s > HUNG_S:
             return TransferReport(move_id, error=f"its disk has not answered for {HUNG_S} s")
         return report
 
-    def _begin(self, order: RunTransfer) -> Side:
+    def _begin(self, request: RunTransfer) -> Side:
         # Most agents never move a volume.
         from mesos_actor.isolation.confinement.id_ranges import IdRanges
         from mesos_actor.isolation.transfer.link import Side, Surroundings, receive, send
 
         host, _ = split(self._outlet.node)
         ranges = IdRanges(self._work_dir / "id_ranges")
-        volumes = [directory_of(self._work_dir, directory) for directory in order.directories]
-        side = Side(order, volumes, Surroundings(host.strip("[]"), self._routes(), ranges, self._low_bytes()))
+        volumes = [directory_of(self._work_dir, directory) for directory in request.directories]
+        side = Side(request, volumes, Surroundings(host.strip("[]"), self._routes(), ranges, self._low_bytes()))
 
         def run() -> None:
             try:
-                asyncio.run(send(side) if order.move.is_source else receive(side))
+                asyncio.run(send(side) if request.move.is_source else receive(side))
             except Exception as error:  # noqa: BLE001 - whatever the other host or a disk causes, the user must hear it
                 text = str(error).encode(errors="replace").decode() or type(error).__name__
                 side.update(error=text[:MAX_ERROR_CHARS])

@@ -183,7 +183,7 @@ class ApplyTeams(Message, frozen=True):
 
     operation_id: Id[OperationId]
     based_on: Id[str]
-    """The digest of the teams that the sender has seen. The order is refused if they have changed since."""
+    """The digest of the teams that the sender has seen. The request is refused if they have changed since."""
     dry_run: bool
     """Change nothing. The answer's `data` has a line for the objection that `force` would override, if there is
     one, and for each waiting job that the new limits would never let start."""
@@ -193,25 +193,26 @@ class ApplyTeams(Message, frozen=True):
 
 
 class AuditLine(Value, frozen=True):
-    """One order that a leader has received."""
+    """One request that a leader has received."""
 
     position: tuple[int, int]
-    """The leader's term, and the order's number in that term."""
+    """The leader's term, and the request's number in that term."""
     time_us: int
     principal: str
     source: str
-    """The IP address that the order came from."""
+    """The IP address that the request came from."""
     order: str
+    """The text of the request."""
     answer: str = ""
-    """`ok`, or the reason and text of the refusal; empty if the order is not answered, or its leader died first."""
+    """`ok`, or the reason and text of the refusal; empty if the request is not answered, or its leader died first."""
 
 
 class OrderServed(Message, frozen=True):
-    """A master's port has answered an order itself. The master passes this on to the leader, for the audit log."""
+    """A master's port has answered a request itself. The master passes this on to the leader, for the audit log."""
 
     principal: Id[str]
     source: Id[str]
-    """From a port, the node that sent the order; between masters, as in AuditLine."""
+    """From a port, the node that sent the request; between masters, as in AuditLine."""
     order: Id[str]
     answer: Id[str]
 

@@ -227,7 +227,7 @@ class Vacate(Message, frozen=True):
     emptied_us: int = 0
     """When the leader found the agent empty; 0: it is not."""
     since_us: int = 0
-    """When the drain was ordered or planned for, which tells one drain from the next."""
+    """When the drain was requested or planned for, which tells one drain from the next."""
 
 
 class UpdateAccess(Message, frozen=True):
@@ -347,7 +347,7 @@ class LookUpImage(Message, frozen=True):
     container: ContainerSpec
     secrets: Few[SecretValue] = ()
     pulls: bool = False
-    """As in FindDigest. The order is then repeated until it has an answer."""
+    """As in FindDigest. The request is then repeated until it has an answer."""
     user: Id[str] = ""
     known_digest: Id[str] = ""
     """As in ResolveImage."""

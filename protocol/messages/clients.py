@@ -106,7 +106,7 @@ class MarkAgentGone(Message, frozen=True):
     operation_id: Id[OperationId]
     agent_id: Id[AgentId]
     lose: Few[Id[str]] | None = None
-    """As in Drain: the order is refused if it would destroy anything else. None: no check, as in Mesos."""
+    """As in Drain: the request is refused if it would destroy anything else. None: no check, as in Mesos."""
 
 
 class KillByOperator(Message, frozen=True):
@@ -166,7 +166,7 @@ class FinishUpgrade(Message, frozen=True):
     release: Id[str]
 
 
-Order = (
+ChangeRequest = (
     Teardown
     | KillByOperator
     | MarkAgentGone
@@ -198,11 +198,11 @@ Order = (
 
 
 class OnBehalf(Message, frozen=True):
-    """A gateway's client gives an order. The leader authorizes and audits it as one of `principal`, and answers it."""
+    """A gateway's client sends a request. The leader authorizes and audits it as one of `principal`, and answers it."""
 
     operation_id: Id[OperationId]
     """The same as in `order`."""
     principal: Id[Principal]
     client: Id[str]
     """The client's IP address."""
-    order: Order
+    order: ChangeRequest

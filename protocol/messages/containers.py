@@ -569,7 +569,7 @@ class GarbageCollected(Message, frozen=True):
     pending: int = 0
     """The number of sandboxes of ended containers that are left."""
     vanished: tuple[FrameworkId, ...] = ()
-    """Those of the order's `frameworks` of which nothing is left to read."""
+    """Those of the request's `frameworks` of which nothing is left to read."""
 
 
 class MakeRoom(Message, frozen=True):
@@ -593,7 +593,7 @@ class RoomMade(Message, frozen=True):
 
     removed: tuple[ContainerId, ...] = ()
     has_freed: bool = False
-    """Whether anything has gone besides the order's `discard`."""
+    """Whether anything has gone besides the request's `discard`."""
     to_kill: ContainerId = ContainerId("")
 
 
@@ -746,7 +746,7 @@ class SampleTask(Message, frozen=True):
     gauge: Gauge
 
     def answer(self, value_milli: int | None, error: str = "") -> TaskSampled:
-        """Return the answer to this order."""
+        """Return the answer to this request."""
         return TaskSampled(self.service_id, self.round_number, self.container_id, value_milli, error[:MAX_ID_CHARS])
 
 
@@ -772,7 +772,7 @@ class StartCheck(Message, frozen=True):
     is_for_clients: bool = False
     """A probe passes only at the address where clients arrive, not on loopback."""
     sample: SampleTask | None = None
-    """If given, there is a single probe, which answers this order."""
+    """If given, there is a single probe, which answers this request."""
     start_interval_ms: int = 0
     """The pause between probes until one has passed; 0: the check's interval."""
 

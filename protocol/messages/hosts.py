@@ -16,7 +16,7 @@ HOST_STOPS = "shutdown"
 """The kind of the condition by which an agent announces that its host is being stopped in order."""
 RESULTS = "results"
 ALL_VOLUMES = "all-volumes"
-"""What an order to remove a host can give up, besides single volumes by their ids."""
+"""What a request to remove a host can give up, besides single volumes by their ids."""
 
 
 class Drain(Value, frozen=True):
@@ -35,7 +35,7 @@ class Drain(Value, frozen=True):
 
 
 class Cordon(Value, frozen=True):
-    """An operator's order that an agent gets no new tasks. (Mesos: a deactivated agent)"""
+    """An operator's request that an agent gets no new tasks. (Mesos: a deactivated agent)"""
 
     since_us: int
     reason: Text = ""

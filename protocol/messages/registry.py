@@ -189,7 +189,7 @@ class AccessRecord(Record, frozen=True):
 
 
 class AuditRecord(Record, frozen=True):
-    """Key `audit/<principal>`: the newest orders of one principal, oldest first."""
+    """Key `audit/<principal>`: the newest requests of one principal, oldest first."""
 
     principal: str
     lines: tuple[AuditLine, ...]
@@ -782,7 +782,7 @@ class Propose(Message, frozen=True):
     """Commit `command` if `term` is still the leader's. `operation_id` makes retries harmless. `request_id` identifies
     the original request across masters, so it is applied once even if a copy reaches a later leader. The registry
     authorizes the change for `principal`: the requester, or `local` for the master itself. `audit` is the line of the
-    order that asks for the change. One log entry holds both."""
+    request that asks for the change. One log entry holds both."""
 
     operation_id: OperationId
     term: Term

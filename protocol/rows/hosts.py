@@ -7,7 +7,7 @@ from mesos_actor.protocol.rows import Amounts, JsonObject
 
 
 class HostCordon(TypedDict):
-    """An operator's order that a host gets no new tasks."""
+    """An operator's request that a host gets no new tasks."""
 
     since_us: int
     """When it was given."""
@@ -42,7 +42,7 @@ class HostRow(TypedDict):
     state: str
     """`active`, `disconnected`, `recovering` (not yet back after a change of leader), `unreachable` or `gone`."""
     mode: str
-    """What operators have ordered: `cordoned`, `draining`, `drained`, `scheduled`, `down`, or nothing."""
+    """What operators have requested: `cordoned`, `draining`, `drained`, `scheduled`, `down`, or nothing."""
     cordon: HostCordon | None
     """Its cordon or drain."""
     resources: Amounts

@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from mesos_actor.protocol.access import ORDER_RIGHTS
+from mesos_actor.protocol.access import REQUEST_RIGHTS
 from mesos_actor.protocol.ids import Principal, dns_name, id_number, qualified_name
 from mesos_actor.protocol.keys import PAGE_KINDS
 from mesos_actor.protocol.messages.jobs import MAX_CHUNKS, OUTPUT_LABEL, StoredJob, is_batch
@@ -125,12 +125,12 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
             allowed = principal == INVITED_PRINCIPAL + command.invitation_id
             text = "This invitation belongs to another user"
         case _:
-            # The leader has checked the order's own right, but perhaps before a change of the table was committed.
+            # The leader has checked the request's own right, but perhaps before a change of the table was committed.
             needs_all = isinstance(
                 command,
                 SetAccess | SetTeams | AddInvitation | AddJobKey | RemoveKeys | PutPool | DropPool | SetPoolState,
             )
-            rights = ("all",) if needs_all else ("all", *ORDER_RIGHTS.values())
+            rights = ("all",) if needs_all else ("all", *REQUEST_RIGHTS.values())
             allowed = any(state.access.has(principal, right) for right in rights)
             text = f"{type(command).__name__} needs the cluster's key; '{principal}' holds another"
     return None if allowed else text

@@ -60,7 +60,7 @@ from mesos_actor.simulation.world.trace import Event
 
 MIN_SEARCHED_BYTES = 8
 """A shorter secret may occur in other data by chance."""
-ORDERED = (
+REQUESTED = (
     DropPool,
     EndRestoreHold,
     RaiseRelease,
@@ -75,7 +75,7 @@ ORDERED = (
     SetSecret,
     SetWeight,
 )
-"""The commands that a principal gets only by an order."""
+"""The commands that a principal gets only by a request."""
 
 
 class KnowsTheRules(ClusterInvariant):
@@ -226,8 +226,8 @@ class TeamsSeeOnlyTheirOwn(KnowsTheRules):
             self.fail(f"{reader!r} was sent single tasks or executors under the name {min(unknown)!r}")
 
 
-class OrdersAreAuthorizedAndAudited(KnowsTheRules):
-    """An operator's command is committed only for a principal with a right, and never without the order's audit line.
+class RequestsAreAuthorizedAndAudited(KnowsTheRules):
+    """An operator's command is committed only for a principal with a right, and never without the request's audit line.
     The exception is a registry that is older than the audit log, because not all masters are known to read it."""
 
     name = "orders-are-authorized-and-audited"
@@ -241,7 +241,7 @@ class OrdersAreAuthorizedAndAudited(KnowsTheRules):
     def look(self, event: Event) -> None:
         message = event.message
         if isinstance(message, Propose) and self.sim.is_master(event.host) and event.sender == "/master":
-            if message.request_id or (message.principal != LOCAL and isinstance(message.command, ORDERED)):
+            if message.request_id or (message.principal != LOCAL and isinstance(message.command, REQUESTED)):
                 master = next(master for master in self.sim.masters if master.name == event.host)
                 is_auditable = master.up and master.actor.settings.event_write_delay_ms > 0
                 self._proposals.setdefault(message.operation_id, (message, master, is_auditable))
@@ -256,7 +256,7 @@ class OrdersAreAuthorizedAndAudited(KnowsTheRules):
         kind = type(proposal.command).__name__
         if who not in TRUSTED and isinstance(proposal.command, SetAccess | SetTeams) and not self.has(who, "all"):
             self.fail(f"{who!r} has changed the access table")
-        # Joining is no order. The invitation has the audit line (docs/operate/teams.md).
+        # Joining is no request. The invitation has the audit line (docs/operate/teams.md).
         if is_auditable and master.up and not isinstance(proposal.command, RedeemInvitation):
             stored = master.replica.machine.state.tables[AuditRecord].get(who, AuditRecord(who, ()))
             line = proposal.audit.lines[0] if proposal.audit else None

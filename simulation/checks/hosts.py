@@ -94,7 +94,7 @@ class OnlyOnesOwnTasks(ClusterInvariant):
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
-        #: agent's host -> the tasks it was ordered to run
+        #: agent's host -> the tasks it was asked to run
         self._told: dict[str, set[TaskKey]] = {}
 
     def look(self, event: Event) -> None:

@@ -101,18 +101,18 @@ class QueuedTasksTakeTurns(ClusterInvariant):
         elif isinstance(message, LaunchContainer) and self._started and event.sender == AGENT:
             self._judge(event.host, message)
 
-    def _note_queues(self, host: str, order: RunTasks) -> None:
-        """A task id can be used again, so the newest order that names it decides its queue."""
+    def _note_queues(self, host: str, request: RunTasks) -> None:
+        """A task id can be used again, so the newest request that names it decides its queue."""
         if self._started:
-            for task in order.tasks:
-                self._started.pop((host, (order.framework_id, task.task_id)), None)
-        for before, task in zip(order.tasks, order.tasks[1:], strict=False):
+            for task in request.tasks:
+                self._started.pop((host, (request.framework_id, task.task_id)), None)
+        for before, task in zip(request.tasks, request.tasks[1:], strict=False):
             if task.queued:
-                started = self._started.setdefault((host, (order.framework_id, before.task_id)), (1, set()))
-                self._started[host, (order.framework_id, task.task_id)] = started
-        if order.queued_indexes:
-            keys = [(host, (order.framework_id, task.task_id)) for task in tasks_in(order)]
-            self._started |= dict.fromkeys(keys, (len(order.tasks), set()))
+                started = self._started.setdefault((host, (request.framework_id, before.task_id)), (1, set()))
+                self._started[host, (request.framework_id, task.task_id)] = started
+        if request.queued_indexes:
+            keys = [(host, (request.framework_id, task.task_id)) for task in tasks_in(request)]
+            self._started |= dict.fromkeys(keys, (len(request.tasks), set()))
 
     def _judge(self, host: str, launch: LaunchContainer) -> None:
         agent = self.agent_on(host)

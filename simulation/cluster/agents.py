@@ -185,7 +185,7 @@ class SimAgent:
         """The number that its tasks give a service that scales by HTTP or a command. None: they do not answer."""
         self.host.add_port(
             "checks",
-            lambda: ChecksPort(lambda order: FakeProber(order, self._probe, lambda: self.gauge)),
+            lambda: ChecksPort(lambda request: FakeProber(request, self._probe, lambda: self.gauge)),
         )
         self.health = MachineHealth(lambda: world.schedule.now_us)
         """What the checks of the host find."""
@@ -202,15 +202,15 @@ class SimAgent:
             extensions.append(partial(AgentApis, "/work"))
         self.host.spawn("agent", lambda: Agent(self._in_this_boot(), extensions), durable=True)
 
-    def _probe(self, order: StartCheck) -> bool | None:
+    def _probe(self, request: StartCheck) -> bool | None:
         """The path `/quorum/N` answers only while N tasks of the job run."""
-        needed = order.check.path.removeprefix("/quorum/")
+        needed = request.check.path.removeprefix("/quorum/")
         if needed.isdecimal():
             containers = (found for machine in self.neighbours for found in machine.survivors.containers.values())
-            members = [found for found in containers if found.launch.framework_id == order.launch.framework_id]
+            members = [found for found in containers if found.launch.framework_id == request.launch.framework_id]
             if sum(not member.ended for member in members) < int(needed):
                 return False
-        return self.probes(order)
+        return self.probes(request)
 
     def _checkpoints_of(self, name: str) -> FakeCheckpoints:
         return next(machine.checkpoints for machine in self.neighbours if machine.name == name)
@@ -396,7 +396,7 @@ class SimAgent:
         """Start the process of an executor declared with `add_executor`. Other executors send nothing.
 
         Args:
-            launch: The agent's order to start a container.
+            launch: The agent's request to start a container.
         """
         executor_id = launch.env[environment.EXECUTOR_ID]
         self.executor_principals[f"executor:{launch.container_id}"] = (launch.framework_id, executor_id)

@@ -53,8 +53,8 @@ _EVICTIONS = {DRAIN: "task drained", PREEMPTION: "task preempted"}
 
 def report_coverage(sim: SimCluster) -> None:
     """Report on this cluster from now on, if it has drawn faults and is made inside a test of hypothesis."""
-    orders = [fault for fault in sim.world.plan.timed if isinstance(fault, RandomFaults)]
-    if not orders or not hypothesis.currently_in_test_context():
+    requests = [fault for fault in sim.world.plan.timed if isinstance(fault, RandomFaults)]
+    if not requests or not hypothesis.currently_in_test_context():
         return
     coverage = _Coverage(sim)
     sim.world.callbacks.listeners.append(coverage.on_callback)
@@ -62,7 +62,7 @@ def report_coverage(sim: SimCluster) -> None:
 
     # Hypothesis takes one score, and tells nobody of an example's end. So it is given when the faults end.
     sim.when_calm.append(coverage.give_score)
-    sim.world.schedule.after(max(order.at_us + order.lasts_us for order in orders), coverage.give_score)
+    sim.world.schedule.after(max(request.at_us + request.lasts_us for request in requests), coverage.give_score)
 
 
 def _run_override(label: str, method: Callable[..., object], /, *args: Any, **kwargs: Any) -> object:

@@ -1,4 +1,4 @@
-"""Carries out the faults in which other people take a task away, by the orders that those people would give."""
+"""Carries out the faults in which other people take a task away, by the requests that those people would send."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CLEARING_US = 5 * SECOND_US
 
 
 def evict(sim: SimCluster, fault: faults.Eviction) -> bool:
-    """Give the fault's orders. Returns False if its host has no registered agent, or nothing to take away."""
+    """Send the fault's requests. Returns False if its host has no registered agent, or nothing to take away."""
     agent = next((agent for agent in sim.agents if agent.name == fault.host), None)
     if agent is None or not agent.agent_id:
         return False

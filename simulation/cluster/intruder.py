@@ -206,8 +206,8 @@ def _message_executor(self: Intruder, name: FrameworkId) -> Message:
     return ToExecutor(name, self._agent(), ExecutorId(self._rng.choice("ab")), MARK_BYTES)
 
 
-def _order_agent(self: Intruder, name: FrameworkId) -> Message:
-    """Build an order to an agent that only a master may send."""
+def _request_agent(self: Intruder, name: FrameworkId) -> Message:
+    """Build a request to an agent that only a master may send."""
     if self._rng.random() < 0.5:
         return ShutdownFramework(Term(1 << 40), name)
     return KillTask(Term(1 << 40), name, self._task(name)["task_id"], MARK_NUMBER)
@@ -215,7 +215,7 @@ def _order_agent(self: Intruder, name: FrameworkId) -> Message:
 
 _ATTACKS: tuple[Callable[[Intruder, FrameworkId], Message], ...] = (
     *(_subscribe, _subscribe_as_operation, _tear_down, _accept, _kill, _kill_as_operator, _acknowledge),
-    *(_message_executor, _order_agent),
+    *(_message_executor, _request_agent),
     lambda self, name: Decline(name, self._some_offers(name)),
     lambda self, name: Suppress(name),
     lambda self, name: Revive(name),

@@ -75,17 +75,17 @@ _WEIGHTS: dict[HostKind, dict[str, float]] = {
 class Nemesis:
     """Carries out one `RandomFaults` on a cluster."""
 
-    def __init__(self, sim: SimCluster, order: RandomFaults) -> None:
+    def __init__(self, sim: SimCluster, request: RandomFaults) -> None:
         self._sim = sim
         self._world = sim.world
-        self._order = order
-        self._evictions = [kind for kind in order.kinds if kind in faults.EVICTIONS]
-        self._rng = random.Random(f"{order.seed} {tuple(kind for kind in order.kinds if kind in faults.BREAKDOWNS)}")
+        self._request = request
+        self._evictions = [kind for kind in request.kinds if kind in faults.EVICTIONS]
+        self._rng = random.Random(f"{request.seed} {tuple(kind for kind in request.kinds if kind in faults.BREAKDOWNS)}")
         # Its own generator, so that a run's breakdowns are the same with and without evictions until the first one.
-        self._eviction_rng = random.Random(f"{order.seed} evictions")
+        self._eviction_rng = random.Random(f"{request.seed} evictions")
         self._evictions_left = self._eviction_rng.randint(1, MAX_EVICTIONS) if self._evictions else 0
         self._starts_until_eviction = int(MAX_NTH ** self._eviction_rng.random() ** 2)
-        self._faults_left = order.max_faults
+        self._faults_left = request.max_faults
         self._mean_gap_us = self._rng.choice(MEAN_GAPS_S) * SECOND_US
         self._intensity = self._rng.choice(INTENSITIES)
         #: Sort of occasion -> its occurrences until the next fault; not positive if it is not armed.
@@ -93,7 +93,7 @@ class Nemesis:
         #: Host -> the host that has last sent it a message.
         self._peers: dict[str, str] = {}
         self._last_fault_us = -1
-        self._must_strand = order.strands_a_task
+        self._must_strand = request.strands_a_task
 
     def start(self) -> None:
         """Begin to watch the cluster."""
@@ -105,7 +105,7 @@ class Nemesis:
 
     def _check_sizes(self) -> None:
         for name in ("masters", "agents"):
-            wanted = getattr(self._order, name) or 0
+            wanted = getattr(self._request, name) or 0
             present = len(getattr(self._sim, name))
             if wanted > present:
                 raise ConfigError(f"fault_plans({name}={wanted}): the cluster has {present}; leave the argument out")
@@ -116,7 +116,7 @@ class Nemesis:
     def _is_active(self) -> bool:
         if self._faults_left <= 0 or self._world.plan.calm:
             return False
-        return self._world.elapsed_us < self._order.at_us + self._order.lasts_us
+        return self._world.elapsed_us < self._request.at_us + self._request.lasts_us
 
     def _is_due(self, sort: Hashable, arming_chance: float) -> bool:
         """Count an occasion, and return whether a fault strikes at it."""
@@ -229,13 +229,13 @@ class Nemesis:
     # -- faults of one message, sync or launch ------------------------------------------------------------------------
 
     def _draw_for_launch(self, agent: str, nth: int) -> Counted | None:
-        if "launch" in self._order.kinds and self._kind_of(agent) and self._is_due(ISOLATION, LAUNCH_CHANCE):
+        if "launch" in self._request.kinds and self._kind_of(agent) and self._is_due(ISOLATION, LAUNCH_CHANCE):
             return faults.Launch(agent, nth, self._rng.choice(faults.LAUNCH_FATES))
         return None
 
     def _draw_for_sync(self, host: str, nth: int) -> Counted | None:
         host_kind = self._kind_of(host)
-        if "sync" not in self._order.kinds or host_kind is None:
+        if "sync" not in self._request.kinds or host_kind is None:
             return None
         if not self._is_due((DISK, host_kind), 2 * ARMING_CHANCE[host_kind]):
             return None
@@ -250,7 +250,7 @@ class Nemesis:
         cause = self._world.kernel.trace.newest[-1]
         if cause.kind == "port_timer" or type(cause.message).__name__ in HUMBLE:
             return None
-        kinds = [kind for kind in _OF_MESSAGES if kind in self._order.kinds]
+        kinds = [kind for kind in _OF_MESSAGES if kind in self._request.kinds]
         source_kind = self._kind_of(source)
         destination_kind = self._kind_of(destination)
         if not kinds or source_kind is None or destination_kind is None:
@@ -279,7 +279,7 @@ class Nemesis:
         weights = {
             kind: weight
             for kind, weight in _WEIGHTS[host_kind].items()
-            if kind in possible and kind in self._order.kinds
+            if kind in possible and kind in self._request.kinds
         }
         if not weights:
             return
@@ -339,7 +339,7 @@ class Nemesis:
         timeout_us = unreachable_us
         if host_kind != "agent" or roll < 0.7:
             # An outage far beyond the time of faults would only be ended by `calm`, or outlast the test's patience.
-            reachable_us = [time_us for time_us in self._timeouts_us() if 0 < time_us <= self._order.lasts_us]
+            reachable_us = [time_us for time_us in self._timeouts_us() if 0 < time_us <= self._request.lasts_us]
             timeout_us = self._rng.choice(sorted({unreachable_us, *reachable_us}))
         return round(timeout_us * self._rng.choice((0.8, 0.97, 1.03, 1.2)))
 
@@ -368,12 +368,12 @@ class Nemesis:
     def _kind_of(self, name: str) -> HostKind | None:
         """Return what runs on a host; None for one that is spared, as are the clients that a workload starts."""
         sim = self._sim
-        order = self._order
-        if any(master.name == name for master in sim.masters[: order.masters]):
+        request = self._request
+        if any(master.name == name for master in sim.masters[: request.masters]):
             return "master"
-        if any(agent.name == name for agent in sim.agents[: order.agents]):
+        if any(agent.name == name for agent in sim.agents[: request.agents]):
             return "agent"
-        if any(framework.name == name for framework in sim.frameworks[: order.frameworks]):
+        if any(framework.name == name for framework in sim.frameworks[: request.frameworks]):
             return "framework"
 
         machine, _, _ = name.rpartition("-executor")

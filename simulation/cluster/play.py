@@ -201,7 +201,7 @@ class Play:
                 team = AccessRule(f"@{step.role}", members=members, users=(":own",), roles=(Role(step.role),))
                 ask(lambda operation_id: ChangeAccess(operation_id, (team,)))
             case workload.SetQuota(by_file=True) if leader := self._sim.leading():
-                ask(partial(_order_file_with, teams_of(leader.cluster), step.quota()))
+                ask(partial(_request_file_with, teams_of(leader.cluster), step.quota()))
             case workload.SetQuota():
                 ask(lambda operation_id: UpdateQuotas(operation_id, (step.quota(),), force=True))
             case workload.SetTimeLimit():
@@ -258,7 +258,7 @@ def _check_step(step: AnyStep, masters: int) -> None:
         raise ConfigError(f"to {step.to!r} of a transfer: must be the number of a master, below {masters}, or None")
 
 
-def _order_file_with(before: Teams, quota: Quota, operation_id: OperationId) -> ApplyTeams:
+def _request_file_with(before: Teams, quota: Quota, operation_id: OperationId) -> ApplyTeams:
     quotas = updated({known.role: known for known in before.quotas}, [quota])
     after = replace(before, quotas=tuple(quotas[role] for role in sorted(quotas)))
     return ApplyTeams(operation_id, digest_of(before), dry_run=False, force=True, teams=after)

@@ -57,9 +57,9 @@ class Hosts:
             case workload.ApplyPool():
                 self._watch_ephemeral_hosts()
                 pool = read_pool(step.file)
-                order = self._sim.clients.ask(lambda operation_id: hosts.ApplyPool(operation_id, pool))
+                request = self._sim.clients.ask(lambda operation_id: hosts.ApplyPool(operation_id, pool))
                 self._removed.discard(pool.name)
-                self._pools.append((pool.name, order))
+                self._pools.append((pool.name, request))
             case workload.RemovePool():
                 self._remove_pools()
             case workload.ReserveResources():
@@ -147,11 +147,11 @@ class Hosts:
             return
         clients = self._sim.clients
         drain = hosts.Drain(deadline_ms=step.deadline_ms, force=step.force) if step.evicts else None
-        order = clients.ask(lambda operation_id: hosts.CordonAgent(operation_id, agent_id, "", drain))
+        request = clients.ask(lambda operation_id: hosts.CordonAgent(operation_id, agent_id, "", drain))
         end_us = self._sim.world.now_us + step.lasts_us
 
         def uncordon(operation_id: OperationId) -> Message | None:
-            is_due = self._sim.world.now_us >= end_us and clients.answer(order) is not None
+            is_due = self._sim.world.now_us >= end_us and clients.answer(request) is not None
             return hosts.UncordonAgent(operation_id, agent_id) if is_due else None
 
         clients.ask(uncordon)
@@ -176,8 +176,8 @@ class Hosts:
             for role, volume_id in agent.actor.resources.volumes:
                 if volume_id == step.volume_id:
                     target = agents[(number + step.hops) % len(agents)].agent_id
-                    order = partial(MoveVolume, role=role, volume_id=volume_id, source=agent.agent_id, target=target)
-                    self._sim.clients.ask(order)
+                    request = partial(MoveVolume, role=role, volume_id=volume_id, source=agent.agent_id, target=target)
+                    self._sim.clients.ask(request)
                     return
 
     def _fail_probes(self, step: workload.FailProbes) -> None:
@@ -186,7 +186,7 @@ class Hosts:
         if agent is None:
             return
 
-        def probes(_order: object) -> bool | None:
+        def probes(_request: object) -> bool | None:
             return None if step.hangs else False
 
         def recover() -> None:

@@ -1,4 +1,4 @@
-"""Plays the steps of a workload that submit jobs and give them orders."""
+"""Plays the steps of a workload that submit jobs and send them requests."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class Jobs:
         elif (job := self._named.get(step.job)) is None:
             return  # shrinking has removed the job
         elif isinstance(step, workload.OrderJob):
-            self._order(job, step.order)
+            self._request(job, step.order)
         elif isinstance(step, workload.CancelJob):
             self._ask(job, lambda operation_id, job_id: Teardown(job_id, operation_id, "cancelled"))
         elif running := next(self._running(job), None):
@@ -89,7 +89,7 @@ class Jobs:
             if job.step.kind == "cron":
                 self._ask(job, lambda operation_id, job_id: Teardown(job_id, operation_id, "removed"))
             else:
-                self._order(job, instructions.Remove())
+                self._request(job, instructions.Remove())
 
     def _run(self, step: workload.RunJob) -> None:
         job = PlayedJob(step)
@@ -123,18 +123,18 @@ class Jobs:
         submission = Submission(step.kind, file)
         return submission.message(operation_id, make_scheduler(CronSchedule, submission))
 
-    def _order(self, job: PlayedJob, order: instructions.AnyInstruction) -> None:
+    def _request(self, job: PlayedJob, request: instructions.AnyInstruction) -> None:
         task_id = next((launch.env[TASK_ID] for _, launch in self._running(job)), "")
-        match order:
+        match request:
             case instructions.Requeue() | instructions.Cancel() | instructions.Retire() if not task_id:
                 return
             case instructions.Requeue(tasks=()):
-                order = instructions.Requeue((task_id,))
+                request = instructions.Requeue((task_id,))
             case instructions.Cancel(task=""):
-                order = instructions.Cancel(task_id)
+                request = instructions.Cancel(task_id)
             case instructions.Retire(copy=""):
-                order = instructions.Retire(task_id.rpartition(".")[0])
-        data = instructions.encode(order)
+                request = instructions.Retire(task_id.rpartition(".")[0])
+        data = instructions.encode(request)
         self._ask(job, lambda operation_id, job_id: Instruct(operation_id, job_id, data))
 
     def _ask(self, job: PlayedJob, make: Callable[[OperationId, FrameworkId], Message]) -> None:

@@ -20,7 +20,7 @@ from mesos_actor.simulation.world.world import InvariantViolation
 
 PACE_US = SECOND_US // 2
 PATIENCE_S = 3_600.0
-"""Longer than any trial, so that an order without an answer shows as a lack of progress."""
+"""Longer than any trial, so that a request without an answer shows as a lack of progress."""
 PASSING_REFUSALS = ("master takes nothing new", "master can keep nothing now")
 """A new cluster's leader has not heard from every master yet, or its disk is full."""
 
@@ -53,7 +53,7 @@ class Ancestor(Actor):
 
     def crash(self, depth: int) -> None:
         if not depth or self._child is None:
-            raise ValueError("as ordered")
+            raise ValueError("as requested")
         self._child.tell(Ancestor.crash, depth - 1)
 
 
@@ -63,12 +63,12 @@ class ActorUser(SimProgram):
     def __init__(self, actors: SimActors, masters: Sequence[Address], step: UseActors) -> None:
         super().__init__(actors, masters, NamespaceSpec(f"sample{len(actors.programs)}"), "ada")
         self._timeout_s = PATIENCE_S
-        self._orders: list[Answer[Any]] = []
+        self._requests: list[Answer[Any]] = []
         self._script = self._play(step, random.Random(self.identity))
         self._resume(())
 
     def _ask_supervisor(self, send: Callable[[OnAnswer], None]) -> list[Location] | MesosActorError:
-        self._orders.append(self._send_order(send))
+        self._requests.append(self._send_request(send))
         return []
 
     def _resume(self, awaited: Sequence[Answer[Any]]) -> None:
@@ -82,9 +82,9 @@ class ActorUser(SimProgram):
         """Yield the answers that must have arrived before the program goes on."""
         while True:
             root = self.spawn(Ancestor, 2, step.shared, mem=8, shared=step.shared, max_restarts=1_000)
-            yield self._orders
+            yield self._requests
             try:
-                self._orders.pop().result()
+                self._requests.pop().result()
                 break
             except InvalidInput as error:
                 if not any(refusal in str(error) for refusal in PASSING_REFUSALS):
@@ -104,8 +104,8 @@ class ActorUser(SimProgram):
             raise InvariantViolation(f"answered-calls-count: a call of {self.name} has raised {error!r}") from error
         if lost or numbers != sorted(set(numbers)):
             raise InvariantViolation(f"answered-calls-count: {root.name} has {numbers}, and lacks {lost}")
-        self._order(Stop(self._token(), owner=self.identity))
-        yield self._orders
+        self._request(Stop(self._token(), owner=self.identity))
+        yield self._requests
 
 
 def _is_answered(call: Answer[Any]) -> bool:

@@ -1,7 +1,7 @@
 """Workloads of a simulated cluster: timed steps as plain data, so that a failing run can be shrunk and saved.
 
-Work comes as job files, which users submit (`RunJob`) and give orders to (`OrderJob`). The other steps are operators'
-orders, mishaps that no fault describes, and programs that use the API for frameworks (sample_frameworks.py).
+Work comes as job files, which users submit (`RunJob`) and send requests to (`OrderJob`). The other steps are operators'
+requests, mishaps that no fault describes, and programs that use the API for frameworks (sample_frameworks.py).
 """
 
 from __future__ import annotations
@@ -47,12 +47,12 @@ class RunJob(Step, frozen=True):
 
 
 class OrderJob(Step, frozen=True):
-    """The owner of a job gives it an order, as the commands `apply`, `service scale`, `update` and `requeue` do.
+    """The owner of a job sends it a request, as the commands `apply`, `service scale`, `update` and `requeue` do.
 
     Args:
         at_us: When, in microseconds since the start.
         job: The name in the file of an earlier `RunJob`. Without such a job, nothing happens.
-        order: Such as `Scale(3)` of `mesos_actor.protocol.instructions`. An order for one task that names none gets
+        order: Such as `Scale(3)` of `mesos_actor.protocol.instructions`. A request for one task that names none gets
             the job's first that runs.
     """
 
@@ -639,7 +639,7 @@ class SetQuota(Step, frozen=True):
 
 class Transfer(Step, frozen=True):
     """An operator transfers leadership to the given master, or to the most up-to-date one. The old leader keeps
-    running, and its last orders may still be in flight.
+    running, and its last requests may still be in flight.
 
     Args:
         at_us: When, in microseconds since the start.

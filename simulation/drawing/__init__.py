@@ -15,7 +15,7 @@
     storms.py       short work under many faults of messages, disks and processes
     short_work.py   the work of such a storm
 
-tests/simulation/drawing/test_keys.py fails for a key of a job file, or an operator's order, that is never drawn here.
+tests/simulation/drawing/test_keys.py fails for a key of a job file, or an operator's request, that is never drawn here.
 
 May import: `simulation/runs/trial.py`, and what that may.
 """

@@ -39,7 +39,7 @@ SHORT_RETENTION_SHARE = 0.25
 RANDOM_KINDS = ("crash", "stop", "cut", "isolate", "stall", "break", "pause", "full", "stuck", "sync", "launch")
 """A lost message is left to the storms: the cluster has a quarter of an hour to notice one."""
 PORTABLE_FEATURES = {"time limits", "priorities", "preemptible", "order", "failures", "indexes", "services", "checks"}
-SERVICE_ORDERS: tuple[instructions.AnyInstruction, ...] = (
+SERVICE_REQUESTS: tuple[instructions.AnyInstruction, ...] = (
     instructions.Restart(),
     instructions.Rollback(),
     instructions.Retire(),
@@ -48,7 +48,7 @@ SERVICE_ORDERS: tuple[instructions.AnyInstruction, ...] = (
     instructions.Pause(),
     instructions.Remove(),
 )
-CRON_ORDERS = (instructions.Trigger(), instructions.Suspend(), instructions.Resume())
+CRON_REQUESTS = (instructions.Trigger(), instructions.Suspend(), instructions.Resume())
 
 
 def draw_day(seed: int) -> Trial:
@@ -60,7 +60,7 @@ def draw_day(seed: int) -> Trial:
     faults: list[Timed] = []
     for start_us in (0, SHIFT_S * SECOND_US):
         batches = list(draw_batches(dice, BUSY_S, start_us))
-        steps = [*batches, *draw_orders(dice, [*endless, *batches], start_us), *draw_operations(dice, shape)]
+        steps = [*batches, *draw_requests(dice, [*endless, *batches], start_us), *draw_operations(dice, shape)]
         faults += _later(draw_faults(dice, shape, steps), start_us)
         reboots, masters_down = draw_reboots(Dice(random.Random(f"reboots {seed} {start_us}")), shape)
         steps += reboots
@@ -238,13 +238,13 @@ def draw_guests(seed: int, within_s: float) -> list[RunJob]:
     return jobs
 
 
-def draw_orders(dice: Dice, jobs: list[RunJob], start_us: int) -> Iterator[AnyStep]:
+def draw_requests(dice: Dice, jobs: list[RunJob], start_us: int) -> Iterator[AnyStep]:
     """Draw what owners do to their jobs in the shift that starts then, and what befalls single processes."""
     for step in jobs:
         name = step.file["name"]
         from_s = step.at_us / SECOND_US + 5
-        for order in _ORDERS[step.kind](dice, step.file, start_us // SECOND_US):
-            yield OrderJob(draw_time_us(dice, from_s, from_s + BUSY_S + 30), name, order)
+        for request in _REQUESTS[step.kind](dice, step.file, start_us // SECOND_US):
+            yield OrderJob(draw_time_us(dice, from_s, from_s + BUSY_S + 30), name, request)
         if step.file.get("hold") and dice.rng.random() < 0.8:
             yield OrderJob(draw_time_us(dice, from_s, from_s + 50), name, instructions.Update(hold=False))
         if dice.has("orders", 0.12):
@@ -253,9 +253,9 @@ def draw_orders(dice: Dice, jobs: list[RunJob], start_us: int) -> Iterator[AnySt
             yield workload.CrashTask(draw_time_us(dice, from_s + 10, from_s + 70), name)
 
 
-def _orders_for_batch(dice: Dice, _file: job_files.File, start_s: int) -> Iterator[instructions.AnyInstruction]:
+def _requests_for_batch(dice: Dice, _file: job_files.File, start_s: int) -> Iterator[instructions.AnyInstruction]:
     if dice.has("orders", 0.35):
-        orders: tuple[instructions.AnyInstruction, ...] = (
+        requests: tuple[instructions.AnyInstruction, ...] = (
             instructions.Requeue(),
             instructions.Cancel(),
             instructions.Update(hold=True),
@@ -265,10 +265,10 @@ def _orders_for_batch(dice: Dice, _file: job_files.File, start_s: int) -> Iterat
             instructions.Update(max_running=1),
             instructions.Update(start_at=START_US // SECOND_US + start_s + 150),
         )
-        yield dice.one_of(*orders)
+        yield dice.one_of(*requests)
 
 
-def _orders_for_service(dice: Dice, file: job_files.File, start_s: int) -> Iterator[instructions.AnyInstruction]:
+def _requests_for_service(dice: Dice, file: job_files.File, start_s: int) -> Iterator[instructions.AnyInstruction]:
     if dice.has("updates", 0.6):
         good = job_files.command(job_files.ENDLESS_S + 10 + start_s)  # a version of this shift's own
         command = job_files.command(0.1, 1) if dice.rng.random() < 0.3 else good
@@ -276,19 +276,19 @@ def _orders_for_service(dice: Dice, file: job_files.File, start_s: int) -> Itera
     if "instances" in file and dice.has("orders", 0.4):
         yield instructions.Scale(dice.one_of(0, 1, 2, 4))
     if dice.has("orders", 0.4):
-        order = dice.one_of(*SERVICE_ORDERS)
-        yield order
-        if isinstance(order, instructions.Pause):
+        request = dice.one_of(*SERVICE_REQUESTS)
+        yield request
+        if isinstance(request, instructions.Pause):
             yield instructions.Resume()
 
 
-def _orders_for_cron(dice: Dice, file: job_files.File, _start_s: int) -> Iterator[instructions.AnyInstruction]:
+def _requests_for_cron(dice: Dice, file: job_files.File, _start_s: int) -> Iterator[instructions.AnyInstruction]:
     if dice.has("updates", 0.5):
         yield instructions.Apply(file | {"task": [file["task"][0] | {"command": job_files.command(5)}]})
-    yield from (order for order in CRON_ORDERS if dice.rng.random() < 0.3)
+    yield from (request for request in CRON_REQUESTS if dice.rng.random() < 0.3)
 
 
-_ORDERS = {"batch": _orders_for_batch, "service": _orders_for_service, "cron": _orders_for_cron}
+_REQUESTS = {"batch": _requests_for_batch, "service": _requests_for_service, "cron": _requests_for_cron}
 
 
 def draw_settings(dice: Dice, shape: ClusterShape) -> Iterator[AnyStep]:

@@ -58,7 +58,7 @@ def draw_queue_scene(seed: int) -> Trial:
 
     jobs = list(_draw_jobs(dice))
     frameworks = list(_draw_frameworks(dice)) if kind.has_frameworks else []
-    steps = [*jobs, *frameworks, *_draw_orders(dice, jobs)]
+    steps = [*jobs, *frameworks, *_draw_requests(dice, jobs)]
     has_fault = rng.random() < kind.leader_fault_share
     return Trial(
         seed=seed,
@@ -105,7 +105,7 @@ def _draw_batch(dice: Dice, name: str) -> File:
     return {"name": name, "task": [group]} | dice.some("preemptible", 0.5, preemptible=[True])
 
 
-def _draw_orders(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
+def _draw_requests(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
     if dice.has("scaling"):
         yield workload.SetLoad(0, 4)
     for role in ("a", "b"):
@@ -120,8 +120,8 @@ def _draw_orders(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
         elif dice.has("orders", 0.2):
             yield workload.CancelJob(at_us, name)
         elif dice.has("orders", 0.3):
-            order = instructions.Update(priority=2) if job.kind == "batch" else instructions.Restart()
-            yield workload.OrderJob(at_us, name, order)
+            request = instructions.Update(priority=2) if job.kind == "batch" else instructions.Restart()
+            yield workload.OrderJob(at_us, name, request)
 
 
 def _draw_frameworks(dice: Dice) -> Iterator[AnyStep]:

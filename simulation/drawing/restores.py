@@ -1,6 +1,6 @@
 """Draws a restore: work that waits, runs and ends around a backup, the loss of all masters, and a release.
 
-Nobody gives an order between the backup and the loss, since the judge would take that order to be still in force.
+Nobody sends a request between the backup and the loss, since the judge would take that request to be still in force.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ def draw_scene(seed: int) -> Trial:
     shape = replace(days.draw_retention(rng, shape), event_write_delay_ms=rng.choice((0, 1_000)))
 
     jobs = _draw_jobs(dice)
-    steps: list[AnyStep] = [*jobs, *days.draw_orders(dice, jobs, 0), *_draw_moves(dice, jobs)]
+    steps: list[AnyStep] = [*jobs, *days.draw_requests(dice, jobs, 0), *_draw_moves(dice, jobs)]
     steps += [*days.draw_settings(dice, shape), *days.draw_operations(dice, shape), *days.draw_clients(rng, jobs)]
     reboots, faults = days.draw_reboots(dice, shape)
     faults += [*days.draw_faults(dice, shape, steps), *_draw_hampered_host(dice, shape)]

@@ -92,8 +92,8 @@ def draw_updates(rng: random.Random, work: Iterable[AnyStep], within_us: int) ->
             assert isinstance(step, RunJob)
             at_us = rng.randrange(step.at_us, max(within_us, step.at_us + 1))
             command = ["exit", "1"] if rng.random() < 0.5 else ["sleep", str(100_001 + at_us)]
-            order = instructions.Apply(step.file | {"command": command})
-            steps.append(workload.OrderJob(at_us, step.file["name"], order))
+            request = instructions.Apply(step.file | {"command": command})
+            steps.append(workload.OrderJob(at_us, step.file["name"], request))
     return steps
 
 

@@ -2,7 +2,7 @@
 
     Record (record.py) -> Facts (facts.py) -> one module for each subject -> Breach (promises.py)
 
-A record says what users submitted and ordered, which processes really ran on the hosts, and what went wrong meanwhile.
+A record says what users submitted and requested, which processes really ran on the hosts, and what went wrong meanwhile.
 The judge reads nothing else. In particular, it has its own reading of job files (files.py) and its own idea of what
 fits where (room.py), both taken from the users' documents. So a mistake in the scheduler cannot excuse itself.
 

@@ -31,7 +31,7 @@ REMOVAL_S = 80
 """An ephemeral host that is silent for this long may have been removed: it is unreachable after 20 s at the earliest,
 "and is removed a minute later" (docs/operate/ephemeral.md)."""
 QUEUE_S = 2
-"""Short tasks that are queued at a host may start this long after an order to stop starting."""
+"""Short tasks that are queued at a host may start this long after a request to stop starting."""
 
 
 def check_batches(facts: Facts) -> Iterator[Breach]:
@@ -119,8 +119,8 @@ def _excuse_of_repeat(
         return Exemption.END_WAS_NOT_HEARD
     if _is_forgotten_and_released(facts, earlier, later):
         return Exemption.END_IS_FORGOTTEN
-    if earlier.ordered_s <= later.start_s or instance.job.ordered_s("requeue") <= later.start_s:
-        return Exemption.REQUEUED  # its end has crossed the order
+    if earlier.ordered_s <= later.start_s or instance.job.requested_s("requeue") <= later.start_s:
+        return Exemption.REQUEUED  # its end has crossed the request
     if facts.has_failed_helper(earlier, earlier.end_s):
         return Exemption.HELPERS_FATE
     return Exemption.HOST_LEAVES if facts.hosts[earlier.host].ends_s <= later.start_s + PATIENCE_S else None
@@ -180,7 +180,7 @@ def _check_restarts(facts: Facts, instance: Instance, group: TaskSection, attemp
         facts.cordons(attempt.host, attempt.start_s, attempt.end_s) or facts.hosts[attempt.host].is_ephemeral
         for attempt in own
     )
-    if failures > group.retries and not group.gang and not is_drained and instance.job.ordered_s("requeue") == NEVER:
+    if failures > group.retries and not group.gang and not is_drained and instance.job.requested_s("requeue") == NEVER:
         text = f"{instance} ran again after {failures} failures, and has {group.retries} retries"
         yield Breach(Promise.RESTARTS_ARE_BOUNDED, attempts[-1].start_s, text)
 
@@ -243,7 +243,7 @@ def _has_whole_success(facts: Facts, job: JobTrace, group: TaskSection) -> bool:
 
 
 def _may_end_unfinished(facts: Facts, job: JobTrace, file: BatchFile) -> bool:
-    if job.ordered_s("cancel", "cancel-task") <= job.ended_s or file.after or file.parent:
+    if job.requested_s("cancel", "cancel-task") <= job.ended_s or file.after or file.parent:
         return True
     if any(not group.is_foreseeable for group in file.task) or facts.record.time_limits:
         return True
@@ -270,7 +270,7 @@ def _check_end(facts: Facts, job: JobTrace, file: BatchFile) -> Iterator[Breach]
     if facts.may_be_orphan(job, due_s):
         return
     is_heard = not any(facts.may_be_given_up(process, due_s) or process.ordered_s < NEVER for process in processes)
-    if is_heard and due_s < min(job.ended_s, facts.record.end_s) and job.ordered_s("requeue") == NEVER:
+    if is_heard and due_s < min(job.ended_s, facts.record.end_s) and job.requested_s("requeue") == NEVER:
         yield Breach(Promise.OUTCOMES_ARE_TRUE, due_s, f"all of {job.name} has succeeded, and it does not end")
 
 
@@ -331,7 +331,7 @@ def _is_met(facts: Facts, job: JobTrace, other: TaskSection, condition: str, pro
     working = (attempt for attempt in facts.of_group(job, other) if attempt.works_at(time_s))
     if any(not facts.may_be_given_up(attempt, time_s) for attempt in working):
         return False
-    has_failed = may_have_failed(facts, job, time_s) or job.ordered_s("cancel-task") <= time_s
+    has_failed = may_have_failed(facts, job, time_s) or job.requested_s("cancel-task") <= time_s
     has_failed = has_failed or not facts.is_calm(job.submitted_s, time_s)
     return has_failed or (condition == "ended" and (is_done or _may_be_skipped_in(job, other)))
 

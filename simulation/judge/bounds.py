@@ -10,7 +10,7 @@ from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S
 from mesos_actor.simulation.judge.files import ServiceFile, TaskNeeds, TaskSection, seconds
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
-from mesos_actor.simulation.judge.record import NEVER, Host, JobOrder, JobTrace, Process
+from mesos_actor.simulation.judge.record import NEVER, Host, JobRequest, JobTrace, Process
 
 SLOW_CLOCK = 1.1
 """How much longer than asked a timer may take in true time, since a host's clock may run slow."""
@@ -20,9 +20,9 @@ def check_bounds(facts: Facts) -> Iterator[Breach]:
     """Yield the breaches of all hosts, roles and processes."""
     for host in facts.record.hosts:
         yield from _check_host(facts, host)
-    for role in dict.fromkeys(order.quota.role for order in facts.record.quotas if order.quota.limits):
+    for role in dict.fromkeys(request.quota.role for request in facts.record.quotas if request.quota.limits):
         yield from _check_limit(facts, role)
-    for role in dict.fromkeys(order.quota.role for order in facts.record.quotas if order.quota.user_limits):
+    for role in dict.fromkeys(request.quota.role for request in facts.record.quotas if request.quota.user_limits):
         for user in dict.fromkeys(job.user for job in facts.record.jobs):
             yield from _check_limit(facts, role, user)
     for job in facts.record.jobs:
@@ -89,7 +89,7 @@ def _check_limit(facts: Facts, role: str, user: str | None = None) -> Iterator[B
     jobs = (job for job in facts.record.jobs if is_within(job.file.role, role) and user in (None, job.user))
     processes = [process for job in jobs for process in facts.of_job[job]]
     processes.sort(key=lambda process: process.start_s)
-    set_s = min(order.done_s for order in facts.record.quotas if order.quota.role == role)
+    set_s = min(request.done_s for request in facts.record.quotas if request.quota.role == role)
     for process, working in _beside(processes):
         time_s = process.start_s
         from_s = facts.decided_after_s(time_s)
@@ -209,10 +209,10 @@ def _check_idle_limit(facts: Facts, process: Process) -> Iterator[Breach]:
 
 def _default_limit_s(facts: Facts, job: JobTrace) -> float:
     """The limit that the operator has given the job's role once and for all, before the job came; 0 if none."""
-    orders = facts.record.time_limits
-    if len(orders) != 1 or orders[0].done_s > job.submitted_s:
+    requests = facts.record.time_limits
+    if len(requests) != 1 or requests[0].done_s > job.submitted_s:
         return 0
-    limit = orders[0].limit
+    limit = requests[0].limit
     is_covered = limit.scope == "role" and is_within(job.file.role, limit.name)
     return (limit.default_ms or limit.max_ms) / 1_000 if is_covered else 0
 
@@ -220,10 +220,10 @@ def _default_limit_s(facts: Facts, job: JobTrace) -> float:
 def _check_leftovers(facts: Facts, job: JobTrace) -> Iterator[Breach]:
     """A job's processes end with the job, with its parent, and when somebody has been told that they are killed."""
     parent = facts.job_with_id.get(job.file.parent)
-    orders = [order for order in job.orders if order.verb == "cancel"]
-    orders += (order for order in job.orders if order.verb == "remove" and not _withdrawal_of(job, order))
-    over_s = min(job.ended_s, parent.ended_s if parent else NEVER, *(order.done_s for order in orders))
-    kills = {order.task_id: order.done_s for order in job.orders if order.verb == "kill"}
+    requests = [request for request in job.requests if request.verb == "cancel"]
+    requests += (request for request in job.requests if request.verb == "remove" and not _withdrawal_of(job, request))
+    over_s = min(job.ended_s, parent.ended_s if parent else NEVER, *(request.done_s for request in requests))
+    kills = {request.task_id: request.done_s for request in job.requests if request.verb == "kill"}
     for process in facts.of_job[job] if over_s < NEVER or kills else ():
         since_s = max(process.start_s, min(over_s, kills.get(process.task_id, NEVER)))
         if process.end_s <= since_s + PATIENCE_S:
@@ -238,7 +238,7 @@ def _check_leftovers(facts: Facts, job: JobTrace) -> Iterator[Breach]:
             return
 
 
-def _withdrawal_of(job: JobTrace, removal: JobOrder) -> Exemption | None:
-    """Whether the service has accepted a file after this order."""
+def _withdrawal_of(job: JobTrace, removal: JobRequest) -> Exemption | None:
+    """Whether the service has accepted a file after this request."""
     is_applied = any(version.sent_s > removal.sent_s and version.done_s < NEVER for version in job.versions)
     return Exemption.APPLIED_AGAIN if is_applied else None

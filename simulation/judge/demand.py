@@ -130,7 +130,7 @@ def _has_lost_a_peer(rank: Process, peers: list[Process]) -> bool:
 
 
 def _sure_of_batch(facts: Facts, job: JobTrace, file: BatchFile, from_s: float, to_s: float) -> Iterator[ResourceRequest]:
-    if file.hold or file.start_at - facts.record.epoch_s > from_s or job.ordered_s("cancel-task") <= to_s:
+    if file.hold or file.start_at - facts.record.epoch_s > from_s or job.requested_s("cancel-task") <= to_s:
         return
     if facts.may_be_held(job, from_s, to_s):
         return
@@ -204,7 +204,7 @@ def _sure_of_service(facts: Facts, job: JobTrace, file: ServiceFile, from_s: flo
     # After a rollback, which version runs is the cluster's choice.
     shapes = [version.file for version in job.versions if isinstance(version.file, ServiceFile)]
     is_alike = all(is_placed_alike(version, file) for version in shapes)
-    if not file.is_foreseeable or not is_alike or job.ordered_s("retire", "pause") <= to_s:
+    if not file.is_foreseeable or not is_alike or job.requested_s("retire", "pause") <= to_s:
         return
     if any(may_lack_needs(facts, job, version, to_s) for version in shapes):
         return
@@ -258,7 +258,7 @@ def _possible_of_service(
     facts: Facts, job: JobTrace, file: ServiceFile, from_s: float, to_s: float
 ) -> Iterator[ResourceRequest]:
     staying = [process for process in facts.of_job[job] if _stays(facts, process, from_s, to_s)]
-    replaced_s = max((order.sent_s for order in (*job.versions[1:], *job.orders) if order.sent_s <= to_s), default=0)
+    replaced_s = max((request.sent_s for request in (*job.versions[1:], *job.requests) if request.sent_s <= to_s), default=0)
     needs_replacement = any(
         process.start_s < replaced_s or facts.cordons(process.host, from_s, to_s) for process in staying
     )

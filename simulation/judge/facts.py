@@ -138,7 +138,7 @@ class Facts:
 
     def is_wanted(self, job: JobTrace, time_s: float) -> bool:
         """Whether the cluster has accepted the job, and neither the job nor its parent has been ended."""
-        if not job.accepted_s <= time_s < min(job.ended_s, job.ordered_s("cancel", "remove")):
+        if not job.accepted_s <= time_s < min(job.ended_s, job.requested_s("cancel", "remove")):
             return False
         parent = self.job_with_id.get(job.file.parent)
         return not job.file.parent or (parent is not None and self.is_wanted(parent, time_s))
@@ -207,26 +207,26 @@ class Facts:
         from_s = self.decided_after_s(time_s)
         present = [other for other in self.of_job[job] if other.overlaps(from_s, time_s)]
         preempted = (other for other in present if other.ended_by is EndedBy.PREEMPTION and other.end_s > time_s)
-        preempted = (other for other in preempted if not self.has_outlived_order(other, time_s))
+        preempted = (other for other in preempted if not self.has_outlived_request(other, time_s))
         earlier = sum((other.ordered_s, other.index) < (process.ordered_s, process.index) for other in preempted)
         copies = len(present) - earlier
         files = self.service_files(job, from_s, time_s)
         return any(file.scale is not None and copies > file.firm for file in files)
 
-    def has_outlived_order(self, process: Process, time_s: float) -> bool:
-        """Whether the order to kill the process was lost with a leader: it still works, long after calm returned."""
+    def has_outlived_request(self, process: Process, time_s: float) -> bool:
+        """Whether the request to kill the process was lost with a leader: it still works, long after calm returned."""
         if not (process.works_at(time_s) and self.troubles("", process.ordered_s, time_s, TroubleKind.LEADER)):
             return False
         return self.calm.on(process.host).deadline_s(process.ordered_s, MAX_SHUTDOWN_DELAY_S + IN_FLIGHT_S) < time_s
 
-    # -- operators' orders ------------------------------------------------------------------------------------------
+    # -- operators' requests ------------------------------------------------------------------------------------------
 
     def quotas(self, from_s: float, to_s: float) -> list[Quota]:
         """All quotas that may have been in force in between; several of one role while it changes."""
-        orders = self.record.quotas
-        roles = dict.fromkeys(order.quota.role for order in orders)
-        of_roles = ([order for order in orders if order.quota.role == role] for role in roles)
-        return [order.quota for of_role in of_roles for order in in_force(of_role, from_s, to_s)]
+        requests = self.record.quotas
+        roles = dict.fromkeys(request.quota.role for request in requests)
+        of_roles = ([request for request in requests if request.quota.role == role] for role in roles)
+        return [request.quota for of_role in of_roles for request in in_force(of_role, from_s, to_s)]
 
     def cordons(self, host: str, from_s: float, to_s: float) -> list[Cordon]:
         """The cordons and drains of a host that may have been in force in between."""
@@ -236,7 +236,7 @@ class Facts:
     def is_pool_shrinking(self, name: str, time_s: float) -> bool:
         """Whether the pool has been removed by then, or changed in another way than by a higher `max`. Its hosts may
         then be drained."""
-        pools = [order.pool for order in self.record.pools if order.name == name and order.sent_s <= time_s]
+        pools = [request.pool for request in self.record.pools if request.name == name and request.sent_s <= time_s]
         return not all(_keeps_its_hosts(old, new) for old, new in pairwise(pools))
 
     # -- troubles ---------------------------------------------------------------------------------------------------

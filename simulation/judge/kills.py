@@ -58,7 +58,7 @@ def _breach_of(facts: Facts, process: Process) -> Breach:
 
 def cause_of(facts: Facts, job: JobTrace, process: Process) -> Exemption | None:
     """Return the reason for which the documents allow this kill, if there is one."""
-    if cause := _cause_in_orders(facts, job, process) or _cause_on_host(facts, process):
+    if cause := _cause_in_requests(facts, job, process) or _cause_on_host(facts, process):
         return cause
     if process.ended_by is EndedBy.PREEMPTION:
         return _cause_of_preemption(facts, job, process)
@@ -69,14 +69,14 @@ def cause_of(facts: Facts, job: JobTrace, process: Process) -> Exemption | None:
     return _cause_in_service(facts, job, process)
 
 
-def _cause_in_orders(facts: Facts, job: JobTrace, process: Process) -> Exemption | None:
+def _cause_in_requests(facts: Facts, job: JobTrace, process: Process) -> Exemption | None:
     time_s = process.signalled_s
-    if job.ordered_s("cancel", "remove") <= time_s:
+    if job.requested_s("cancel", "remove") <= time_s:
         return Exemption.CANCELLED
-    for order in job.orders:
-        is_current = order.sent_s <= time_s and order.done_s >= facts.decided_after_s(process.start_s)
-        if is_current and order.verb in ("kill", "cancel-task", "requeue") and order.task_id in ("", process.task_id):
-            return Exemption.REQUEUED if order.verb == "requeue" else Exemption.OPERATOR
+    for request in job.requests:
+        is_current = request.sent_s <= time_s and request.done_s >= facts.decided_after_s(process.start_s)
+        if is_current and request.verb in ("kill", "cancel-task", "requeue") and request.task_id in ("", process.task_id):
+            return Exemption.REQUEUED if request.verb == "requeue" else Exemption.OPERATOR
 
     if job.file.parent and _has_lost_parent(facts, job, process):
         return Exemption.PARENT_HAS_ENDED
@@ -219,7 +219,7 @@ def _cause_in_batch(facts: Facts, job: JobTrace, group: TaskSection, process: Pr
     time_s = process.signalled_s
     limits_s = [version.time_limit_s for version in facts.groups(job, group.name, process.start_s - PATIENCE_S, time_s)]
     if not all(limits_s):
-        operators = (order.limit for order in facts.record.time_limits if order.sent_s <= time_s)
+        operators = (request.limit for request in facts.record.time_limits if request.sent_s <= time_s)
         limits_s += [limit_ms / 1_000 for limit in operators for limit_ms in (limit.default_ms, limit.max_ms)]
     ran_s = time_s - process.start_s
     if any(0 < limit_s * CLOCK_TOLERANCE <= ran_s or (limit_s and facts.has_wrong_clock()) for limit_s in limits_s):
@@ -228,7 +228,7 @@ def _cause_in_batch(facts: Facts, job: JobTrace, group: TaskSection, process: Pr
     if warning_s and any(limit_s and (limit_s - warning_s) * CLOCK_TOLERANCE <= ran_s for limit_s in limits_s):
         return Exemption.WARNED
 
-    defaults = (order.limit for order in facts.record.time_limits if is_within(job.file.role, order.limit.name))
+    defaults = (request.limit for request in facts.record.time_limits if is_within(job.file.role, request.limit.name))
     idle_limit_s = seconds(group.idle_limit) or min(
         (limit.idle_ms / 1_000 for limit in defaults if limit.idle_ms), default=0
     )
@@ -257,7 +257,7 @@ def _has_lost_a_rank(facts: Facts, job: JobTrace, group: TaskSection, process: P
         is_taken = peer.ended_by is not EndedBy.SCHEDULER and not peer.has_succeeded
         if peer is not process and (facts.may_be_given_up(peer, time_s) or (is_taken and peer.works_until_s <= time_s)):
             return True
-    return job.ordered_s("requeue", "cancel-task") <= time_s
+    return job.requested_s("requeue", "cancel-task") <= time_s
 
 
 def _has_lost_its_room(facts: Facts, rank: Process) -> bool:
@@ -313,7 +313,7 @@ def _may_have_old_address(facts: Facts, job: JobTrace, process: Process) -> bool
         return True
     for other, file in facts.services:
         times_s = (time_s for copy in facts.of_job[other] for time_s in (copy.start_s, copy.works_until_s))
-        may_turn_unready = file.readiness_check or file.health_check or other.orders or facts.record.cordons
+        may_turn_unready = file.readiness_check or file.health_check or other.requests or facts.record.cordons
         if other is not job and (may_turn_unready or any(from_s <= time_s <= to_s for time_s in times_s)):
             return True
     return False
@@ -323,22 +323,22 @@ def _is_scaled_down(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> 
     """Whether the service may have had more copies in between than it wanted."""
     files = facts.service_files(job, from_s, to_s)
     copies = {process.index for process in facts.of_job[job] if process.start_s <= to_s and process.end_s > from_s}
-    retirements = [order for order in job.orders if order.verb == "retire" and order.sent_s <= to_s]
+    retirements = [request for request in job.requests if request.verb == "retire" and request.sent_s <= to_s]
     wanted = min(file.fewest for file in files) - len(retirements)
     most = max(file.most for file in facts.service_files(job, 0, NEVER))
     if files[0].every_host or wanted >= most:
         return False
 
-    # An order may take away a copy that runs while another one still waits for room.
-    orders = [*retirements, *job.versions[1:]]
-    is_recent = any(order.sent_s <= to_s and order.done_s >= from_s - MAX_SHUTDOWN_DELAY_S for order in orders)
+    # A request may take away a copy that runs while another one still waits for room.
+    requests = [*retirements, *job.versions[1:]]
+    is_recent = any(request.sent_s <= to_s and request.done_s >= from_s - MAX_SHUTDOWN_DELAY_S for request in requests)
     return len(copies) > wanted or is_recent
 
 
 def _cause_in_update(facts: Facts, job: JobTrace, process: Process, siblings: list[Process]) -> Exemption | None:
     time_s = process.signalled_s
-    orders = [*job.versions[1:], *(order for order in job.orders if order.verb in UPDATING)]
-    if not any(order.sent_s <= time_s for order in orders):
+    requests = [*job.versions[1:], *(request for request in job.requests if request.verb in UPDATING)]
+    if not any(request.sent_s <= time_s for request in requests):
         return None
 
     files = facts.service_files(job, 0, time_s)
@@ -366,7 +366,7 @@ def _cause_of_preemption(facts: Facts, job: JobTrace, process: Process) -> Exemp
 
     # The priorities and demands of other frameworks are in no file, so any right that they could have counts.
     other_roles = facts.record.other_roles
-    guaranteed = [order.quota.role for order in facts.record.quotas if order.quota.guarantees]
+    guaranteed = [request.quota.role for request in facts.record.quotas if request.quota.guarantees]
     if job.file.role in other_roles or (other_roles and facts.record.has_teams):
         return Exemption.FOR_PRIORITY
     if any(is_within(role, parent) for role in other_roles for parent in guaranteed):
@@ -428,8 +428,8 @@ def _may_replace_a_copy(facts: Facts, job: JobTrace, time_s: float) -> bool:
     if not facts.of_job[job]:
         return not facts.is_calm(job.submitted_s, time_s)  # a copy that a host has spoilt leaves no line in the ledger
 
-    orders = (*job.versions[1:], *(order for order in job.orders if order.verb in UPDATING))
-    if any(order.sent_s <= time_s for order in orders) or job.file.names_services:
+    requests = (*job.versions[1:], *(request for request in job.requests if request.verb in UPDATING))
+    if any(request.sent_s <= time_s for request in requests) or job.file.names_services:
         return True
     for copy in facts.of_job[job]:
         must_move = facts.cordons(copy.host, copy.start_s, time_s) or facts.hosts[copy.host].is_ephemeral
@@ -440,8 +440,8 @@ def _may_replace_a_copy(facts: Facts, job: JobTrace, time_s: float) -> bool:
 
 def _is_protected(room: Vacancies, owner: JobTrace, from_s: float) -> bool:
     """Whether the owner's role was within its guarantee."""
-    orders = [order for order in room.facts.record.quotas if order.quota.role == owner.file.role]
-    if not orders or min(order.done_s for order in orders) > from_s:
+    requests = [request for request in room.facts.record.quotas if request.quota.role == owner.file.role]
+    if not requests or min(request.done_s for request in requests) > from_s:
         return False
     held = room.held_by(owner.file.role)
     quotas = [quota for quota in room.facts.quotas(from_s, room.time_s) if quota.role == owner.file.role]
@@ -469,7 +469,7 @@ def _check_benefit(facts: Facts, job: JobTrace, victim: Process) -> Iterator[Bre
     shape = facts.shape_of(victim)
     if to_s > facts.record.end_s or facts.record.has_other_frameworks or getattr(shape, "revocable", False):
         return
-    if not facts.is_calm(from_s, to_s) or _has_orders(facts, from_s - IN_FLIGHT_S, to_s):
+    if not facts.is_calm(from_s, to_s) or _has_requests(facts, from_s - IN_FLIGHT_S, to_s):
         return
 
     requests = [request for request, _ in _claimants(facts, job, victim)]
@@ -499,7 +499,7 @@ def _excuse_by_change(facts: Facts, victim: Process, from_s: float) -> Exemption
     sicknesses = (sickness for sickness in facts.record.sicknesses if sickness.host == victim.host)
     if any(from_s - sickness.notice_s < sickness.start_s <= victim.end_s for sickness in sicknesses):
         return Exemption.SICK_HOST
-    is_new = any(from_s < order.done_s and order.sent_s <= victim.end_s for order in facts.record.quotas)
+    is_new = any(from_s < request.done_s and request.sent_s <= victim.end_s for request in facts.record.quotas)
     return Exemption.QUOTA_HAS_CHANGED if is_new else None
 
 
@@ -515,7 +515,7 @@ def _check_need(facts: Facts, job: JobTrace, victim: Process) -> Iterator[Breach
         return  # the room may have been needed in a quota, or by somebody whom the judge does not see
 
     to_s = again.start_s + 2 * IN_FLIGHT_S
-    if to_s > facts.record.end_s or not facts.is_calm(from_s, to_s) or _has_orders(facts, from_s - IN_FLIGHT_S, to_s):
+    if to_s > facts.record.end_s or not facts.is_calm(from_s, to_s) or _has_requests(facts, from_s - IN_FLIGHT_S, to_s):
         return
     left = (process for process in facts.on_host[victim.host] if from_s - IN_FLIGHT_S <= process.end_s <= to_s)
     is_alone = all(_is_fellow_victim(process, victim) for process in left)
@@ -580,16 +580,16 @@ def _is_first_refusal(facts: Facts, request: ResourceRequest, time_s: float) -> 
         is_recent = time_s - REFUSAL_PAUSE_S < victim.end_s < time_s - IN_FLIGHT_S
         if owner is None or victim.ended_by is not EndedBy.PREEMPTION or not is_recent:
             continue
-        is_remembered = facts.is_calm(victim.end_s, time_s) and not _has_orders(facts, victim.end_s, time_s)
+        is_remembered = facts.is_calm(victim.end_s, time_s) and not _has_requests(facts, victim.end_s, time_s)
         if is_remembered and {claim.job for claim, _ in _claimants(facts, owner, victim)} == {request.job}:
             return False
     return True
 
 
-def _has_orders(facts: Facts, from_s: float, to_s: float) -> bool:
+def _has_requests(facts: Facts, from_s: float, to_s: float) -> bool:
     """Whether people have changed the cluster or a job in between, which may have overtaken a preemption."""
     record = facts.record
-    of_jobs = (order for job in record.jobs for order in (*job.versions[1:], *job.orders))
-    orders = (*record.cordons, *record.quotas, *record.time_limits, *of_jobs)
+    of_jobs = (request for job in record.jobs for request in (*job.versions[1:], *job.requests))
+    requests = (*record.cordons, *record.quotas, *record.time_limits, *of_jobs)
     is_leaving = any(from_s <= host.ends_s <= to_s + LEAVING_S for host in record.hosts)
-    return is_leaving or any(order.sent_s <= to_s and order.done_s >= from_s + 2 * IN_FLIGHT_S for order in orders)
+    return is_leaving or any(request.sent_s <= to_s and request.done_s >= from_s + 2 * IN_FLIGHT_S for request in requests)

@@ -8,7 +8,7 @@ from mesos_actor.simulation.judge.facts import PATIENCE_S, Facts
 from mesos_actor.simulation.judge.files import ServiceFile
 from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.readiness import is_ready_throughout
-from mesos_actor.simulation.judge.record import MoveOrder, Process, Record
+from mesos_actor.simulation.judge.record import MoveRequest, Process, Record
 from mesos_actor.simulation.judge.room import ResourceRequest, Vacancies
 
 
@@ -35,7 +35,7 @@ def check_moves(facts: Facts) -> Iterator[Breach]:
                 last_writers[directory] = process
 
 
-def _check_beginning(facts: Facts, move: MoveOrder) -> Iterator[Breach]:
+def _check_beginning(facts: Facts, move: MoveRequest) -> Iterator[Breach]:
     """A move that the cluster has accepted stops the volume's instance, if nothing stands in the way."""
     record = facts.record
     to_s = move.done_s + PATIENCE_S
@@ -47,7 +47,7 @@ def _check_beginning(facts: Facts, move: MoveOrder) -> Iterator[Breach]:
     job = facts.job_of(users[0]) if len(users) == 1 else None
     if job is None or not isinstance(job.file, ServiceFile):
         return
-    if any(request.sent_s <= to_s for request in (*job.versions[1:], *job.orders)):
+    if any(request.sent_s <= to_s for request in (*job.versions[1:], *job.requests)):
         return
     if users[0].host == move.target or users[0].start_s > move.sent_s or not job.file.is_foreseeable:
         return

@@ -31,9 +31,9 @@ def _may_lack_secret_or_volume(facts: Facts, job: JobTrace, shape: TaskNeeds, ti
 
 
 def _has_secret(facts: Facts, job: JobTrace, name: str) -> bool:
-    orders = [order for order in facts.record.secrets if order.name == name and is_within(job.file.role, order.role)]
-    is_set = any(order.done_s <= job.submitted_s for order in orders)
-    return is_set and not any(order.is_removal for order in orders)
+    requests = [request for request in facts.record.secrets if request.name == name and is_within(job.file.role, request.role)]
+    is_set = any(request.done_s <= job.submitted_s for request in requests)
+    return is_set and not any(request.is_removal for request in requests)
 
 
 def _may_lack_image(facts: Facts, job: JobTrace, time_s: float) -> bool:

@@ -22,8 +22,8 @@ MAX_UNUSED = 4
 
 def check_pools(facts: Facts) -> Iterator[Breach]:
     """Yield the breaches of all pools."""
-    for name in dict.fromkeys(order.name for order in facts.record.pools):
-        pools = [order.pool for order in facts.record.pools if order.name == name and order.pool is not None]
+    for name in dict.fromkeys(request.name for request in facts.record.pools):
+        pools = [request.pool for request in facts.record.pools if request.name == name and request.pool is not None]
         rentals = [rental for rental in facts.record.rentals if rental.pool == name]
         if pools:
             yield from _check_max(facts, name, rentals)
@@ -34,10 +34,10 @@ def check_pools(facts: Facts) -> Iterator[Breach]:
 
 
 def _check_max(facts: Facts, name: str, rentals: list[Rental]) -> Iterator[Breach]:
-    orders = [order for order in facts.record.pools if order.name == name and order.pool is not None]
+    requests = [request for request in facts.record.pools if request.name == name and request.pool is not None]
     for rental in rentals:
-        current = in_force(orders, facts.decided_after_s(rental.start_s) - PATIENCE_S, rental.start_s)
-        most = max((order.pool.max_hosts for order in current if order.pool is not None), default=0)
+        current = in_force(requests, facts.decided_after_s(rental.start_s) - PATIENCE_S, rental.start_s)
+        most = max((request.pool.max_hosts for request in current if request.pool is not None), default=0)
         count = sum(other.start_s <= rental.start_s < other.end_s for other in rentals)
         if count > most:
             yield Breach(Promise.RENT_IS_BOUNDED, rental.start_s, f"pool {name} had {count} hosts, and a max of {most}")

@@ -32,9 +32,9 @@ def check_pulls(facts: Facts) -> Iterator[Breach]:
 
 
 def _may_have_other_cause(facts: Facts, job: JobTrace, wait: ImageWait) -> bool:
-    """Whether there was an order, a trouble other than a pull, or a bad end of another of the job's tasks."""
+    """Whether there was a request, a trouble other than a pull, or a bad end of another of the job's tasks."""
     record = facts.record
-    if any(order.sent_s <= wait.end_s for order in job.orders):
+    if any(request.sent_s <= wait.end_s for request in job.requests):
         return True
     if any(wait.start_s <= version.sent_s <= wait.end_s for version in job.versions):
         return True

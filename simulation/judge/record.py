@@ -218,28 +218,28 @@ class Sickness(msgspec.Struct, frozen=True):
     """How long the host may take to notice the start or the end: the check's interval and its time limit."""
 
 
-class Order(msgspec.Struct, kw_only=True, eq=False):
+class Request(msgspec.Struct, kw_only=True, eq=False):
     """What a person has asked of the cluster. It takes effect at some time between `sent_s` and `done_s`."""
 
     sent_s: float
     done_s: float = NEVER
 
 
-class Version(Order, kw_only=True, eq=False):
-    """A job's file, as it was submitted or as a later order has changed it."""
+class Version(Request, kw_only=True, eq=False):
+    """A job's file, as it was submitted or as a later request has changed it."""
 
     file: JobFile
 
 
-class JobOrder(Order, kw_only=True, eq=False):
+class JobRequest(Request, kw_only=True, eq=False):
     """`cancel` for the whole job, `kill` for a task, or the verb of an instruction, such as `restart`."""
 
     verb: str
     task_id: str = ""
 
 
-class Cordon(Order, kw_only=True, eq=False):
-    """An order that keeps work from a host: a cordon, a drain, a maintenance or its removal."""
+class Cordon(Request, kw_only=True, eq=False):
+    """A request that keeps work from a host: a cordon, a drain, a maintenance or its removal."""
 
     host: str
     deadline_s: float = NEVER
@@ -248,7 +248,7 @@ class Cordon(Order, kw_only=True, eq=False):
     is_maintenance: bool = False
     """A maintenance window keeps only those tasks away that could run into it."""
     lifting_s: float = NEVER
-    """When the order to lift it was sent."""
+    """When the request to lift it was sent."""
     lifted_s: float = NEVER
 
     def is_binding_at(self, time_s: float) -> bool:
@@ -256,7 +256,7 @@ class Cordon(Order, kw_only=True, eq=False):
         return self.done_s < time_s < self.lifting_s and not self.is_maintenance
 
 
-class MoveOrder(Order, kw_only=True, eq=False):
+class MoveRequest(Request, kw_only=True, eq=False):
     """`volume move`."""
 
     volume: str
@@ -282,19 +282,19 @@ class CheckpointSite(msgspec.Struct, frozen=True):
     time_s: float
 
 
-class QuotaOrder(Order, kw_only=True, eq=False):
+class QuotaRequest(Request, kw_only=True, eq=False):
     """`quota set`."""
 
     quota: Quota
 
 
-class TimeLimitOrder(Order, kw_only=True, eq=False):
+class TimeLimitRequest(Request, kw_only=True, eq=False):
     """`time-limit set`."""
 
     limit: TimeLimit
 
 
-class SecretOrder(Order, kw_only=True, eq=False):
+class SecretRequest(Request, kw_only=True, eq=False):
     """`secret set` or `secret remove`."""
 
     role: str
@@ -302,7 +302,7 @@ class SecretOrder(Order, kw_only=True, eq=False):
     is_removal: bool = False
 
 
-class PoolOrder(Order, kw_only=True, eq=False):
+class PoolRequest(Request, kw_only=True, eq=False):
     """`apply` of a pool's file, or `pool remove` if there is no `pool`."""
 
     name: str
@@ -316,7 +316,7 @@ class Restore(msgspec.Struct, frozen=True):
 
     backup_s: float
     lost_s: float
-    release: Order
+    release: Request
     """`release --restored`. Its times are NEVER until it is given."""
 
 
@@ -327,7 +327,7 @@ class JobTrace(msgspec.Struct, kw_only=True, eq=False):
     """The ids that the cluster has given it: one, unless the cluster has taken one submission for two."""
     user: str
     versions: list[Version]
-    orders: list[JobOrder] = []
+    requests: list[JobRequest] = []
     is_attached: bool = False
     """Whether its scheduler is a program of its user, as with `mesos-actor run`."""
     cron_id: str = ""
@@ -360,9 +360,9 @@ class JobTrace(msgspec.Struct, kw_only=True, eq=False):
     def accepted_s(self) -> float:
         return self.versions[0].done_s
 
-    def ordered_s(self, *verbs: str) -> float:
-        """When the first order with one of these verbs was sent."""
-        return min((order.sent_s for order in self.orders if order.verb in verbs), default=NEVER)
+    def requested_s(self, *verbs: str) -> float:
+        """When the first request with one of these verbs was sent."""
+        return min((request.sent_s for request in self.requests if request.verb in verbs), default=NEVER)
 
 
 class CronJob(msgspec.Struct, kw_only=True, eq=False):
@@ -440,13 +440,13 @@ class Record(msgspec.Struct, kw_only=True):
     troubles: list[Trouble] = []
     sicknesses: list[Sickness] = []
     cordons: list[Cordon] = []
-    moves: list[MoveOrder] = []
+    moves: list[MoveRequest] = []
     volume_copies: list[VolumeCopy] = []
     checkpoint_sites: list[CheckpointSite] = []
-    quotas: list[QuotaOrder] = []
-    time_limits: list[TimeLimitOrder] = []
-    secrets: list[SecretOrder] = []
-    pools: list[PoolOrder] = []
+    quotas: list[QuotaRequest] = []
+    time_limits: list[TimeLimitRequest] = []
+    secrets: list[SecretRequest] = []
+    pools: list[PoolRequest] = []
     rentals: list[Rental] = []
     answers: list[StatusAnswer] = []
     restores: list[Restore] = []
@@ -476,11 +476,11 @@ class Record(msgspec.Struct, kw_only=True):
     overdue_after_s: float = 86_400
 
 
-O = TypeVar("O", bound=Order)  # noqa: E741
+O = TypeVar("O", bound=Request)  # noqa: E741
 
 
-def in_force(orders: Iterable[O], from_s: float, to_s: float) -> list[O]:
-    """Of orders that replace each other, return those that may have been in force at some time in between."""
-    sent = [order for order in orders if order.sent_s <= to_s]
-    replaced_before_s = max((order.sent_s for order in sent if order.done_s <= from_s), default=-NEVER)
-    return [order for order in sent if order.done_s > replaced_before_s or order.sent_s == replaced_before_s]
+def in_force(requests: Iterable[O], from_s: float, to_s: float) -> list[O]:
+    """Of requests that replace each other, return those that may have been in force at some time in between."""
+    sent = [request for request in requests if request.sent_s <= to_s]
+    replaced_before_s = max((request.sent_s for request in sent if request.done_s <= from_s), default=-NEVER)
+    return [request for request in sent if request.done_s > replaced_before_s or request.sent_s == replaced_before_s]

@@ -288,7 +288,7 @@ def _kept_for_rollback(facts: Facts, copies: list[Process], time_s: float) -> li
 
     newest_s = max(copy.start_s for copy in facts.of_job[job] if copy.start_s <= max(time_s, last.start_s))
     for file in files:
-        is_held = file.update.canary or job.ordered_s("pause") <= time_s
+        is_held = file.update.canary or job.requested_s("pause") <= time_s
         if file.stops_first and (is_held or time_s < newest_s + seconds(file.update.start_within)):
             return [Process(job_id="", task_id="", index=0, host=last.host, command=(), amounts=rest, start_s=0)]
     return []
@@ -344,7 +344,7 @@ def obstacle_on(facts: Facts, request: ResourceRequest, host: Host, time_s: floa
         return Exemption.NEEDS_LASTING_HOST
     if not isinstance(shape, TaskSection):
         return None
-    limits = [order.limit for order in facts.record.time_limits if order.sent_s <= time_s]
+    limits = [limit_request.limit for limit_request in facts.record.time_limits if limit_request.sent_s <= time_s]
     if any(0 < limit.max_ms < 1_000 * shape.time_limit_s for limit in limits):
         return Exemption.MAXIMUM_TIME
     limit_s = shape.time_limit_s or max((max(limit.default_ms, limit.max_ms) / 1_000 for limit in limits), default=0)

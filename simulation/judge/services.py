@@ -46,8 +46,8 @@ def _check_backoff(facts: Facts, instance: Instance, copies: list[Process]) -> I
     failures = 0
     for earlier, later in pairwise(copies):
         is_quick = earlier.ended_by is EndedBy.ITSELF and earlier.end_s - earlier.start_s < QUICK_S
-        is_ordered = any(order.done_s >= earlier.start_s - PATIENCE_S for order in (*job.versions[1:], *job.orders))
-        is_undisturbed = not is_ordered and facts.is_calm(earlier.start_s, later.start_s)
+        is_requested = any(request.done_s >= earlier.start_s - PATIENCE_S for request in (*job.versions[1:], *job.requests))
+        is_undisturbed = not is_requested and facts.is_calm(earlier.start_s, later.start_s)
         failures = failures + 1 if is_quick and is_undisturbed else 0
         if failures >= FAILURES_IN_A_ROW and later.start_s - earlier.end_s < least_s:
             text = f"{instance} has failed {failures} times in a row, and was restarted without its back-off"
@@ -57,7 +57,7 @@ def _check_backoff(facts: Facts, instance: Instance, copies: list[Process]) -> I
 
 def _check_count(facts: Facts, job: JobTrace) -> Iterator[Breach]:
     """No copy stays beside its replacement, or above the number that was asked for."""
-    if job.ordered_s("pause", "rollback") < NEVER:
+    if job.requested_s("pause", "rollback") < NEVER:
         return
     for _, to_s in facts.steps():
         from_s = to_s - 2 * PATIENCE_S

@@ -67,7 +67,7 @@ def _check_minimum(facts: Facts, job: JobTrace, process: Process) -> Iterator[Br
     files = facts.service_files(job, 0, time_s)
     if process.ended_by is not EndedBy.SCHEDULER and not all(file.volume or file.min_instances for file in files):
         return
-    retirements = sum(order.verb == "retire" and order.sent_s <= time_s for order in job.orders)
+    retirements = sum(request.verb == "retire" and request.sent_s <= time_s for request in job.requests)
     minimum = min(file.minimum for file in files) - retirements
 
     others = (other for other in facts.of_job[job] if other is not process)
@@ -83,7 +83,7 @@ def _may_count(facts: Facts, copy: Process, stopped: Process, time_s: float) -> 
     if facts.calm.on(stopped.host).holds(time_s - SILENCE_S, time_s):
         if copy.ended_by is EndedBy.POWER_CUT and copy.end_s < time_s - SILENCE_S:
             return False
-        if copy.ended_by in VOLUNTARY and copy.ordered_s <= time_s and not facts.has_outlived_order(copy, time_s):
+        if copy.ended_by in VOLUNTARY and copy.ordered_s <= time_s and not facts.has_outlived_request(copy, time_s):
             return False
         if facts.calm.on(copy.host).holds(time_s - IN_FLIGHT_S, time_s):
             from_s = time_s - IN_FLIGHT_S

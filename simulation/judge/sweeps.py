@@ -47,7 +47,7 @@ def _may_lack_attempts(facts: Facts, job: JobTrace, time_s: float) -> bool:
 def check_sweeps(facts: Facts) -> Iterator[Breach]:
     """Yield a breach for each group that has begun, and of which a failed batch has left an instance out."""
     for job, file in facts.batches:
-        if not job.outcome.startswith("failed") or job.ordered_s("cancel", "cancel-task") <= job.ended_s:
+        if not job.outcome.startswith("failed") or job.requested_s("cancel", "cancel-task") <= job.ended_s:
             continue
         if _may_lack_attempts(facts, job, job.ended_s) or facts.record.time_limits:
             continue

@@ -48,7 +48,7 @@ def _find_obstacle(record: Record, shape: TaskNeeds) -> str:
     if shape.amounts and sum(_count_places(host, shape) for host in hosts) < together:
         return "the hosts have no room for all that it needs at once"
 
-    missing = set(shape.secrets) - {order.name for order in record.secrets}
+    missing = set(shape.secrets) - {request.name for request in record.secrets}
     return f"nobody has set the secret {min(missing)}" if missing else ""
 
 
@@ -61,7 +61,7 @@ def _waits_on_idle_cluster(record: Record, job: JobTrace) -> bool:
     file = job.versions[-1].file
     is_put_off = file.hold or file.after or file.start_at if isinstance(file, BatchFile) else not file.fewest
     from_s = record.end_s - IDLE_S
-    if is_put_off or job.orders or job.versions[-1].done_s > from_s or record.cordons or record.image_waits:
+    if is_put_off or job.requests or job.versions[-1].done_s > from_s or record.cordons or record.image_waits:
         return False
     if record.has_other_frameworks or any(trouble.end_s > job.accepted_s + IDLE_S / 10 for trouble in record.troubles):
         return False

@@ -139,9 +139,9 @@ def _is_undisturbed(facts: Facts, job: JobTrace, version: Version, to_s: float) 
 
 
 def _is_plain_update(job: JobTrace, version: Version, to_s: float) -> bool:
-    """Whether the version has a new command, and no other order crosses it before `to_s`."""
+    """Whether the version has a new command, and no other request crosses it before `to_s`."""
     others = [other for other in job.versions if other is not version and other.sent_s <= to_s]
     commands = {other.file.command for other in others if isinstance(other.file, ServiceFile)}
     is_new = isinstance(version.file, ServiceFile) and version.file.command not in commands
     is_crossed = any(other.done_s > version.sent_s - SETTLED_S for other in others[1:])
-    return is_new and not is_crossed and all(order.sent_s > to_s for order in job.orders)
+    return is_new and not is_crossed and all(request.sent_s > to_s for request in job.requests)

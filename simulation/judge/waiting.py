@@ -326,9 +326,9 @@ def _fits_on_new_hosts(room: Vacancies, request: ResourceRequest) -> bool:
     if facts.troubles("", room.time_s - RECOVERY_S - STEP_S, room.time_s, TroubleKind.PROVIDER):
         return False
 
-    for order in in_force(record.pools, room.time_s, room.time_s):
-        pool = order.pool
-        if pool is None or order.done_s > room.time_s or facts.is_pool_shrinking(order.name, room.time_s):
+    for pool_request in in_force(record.pools, room.time_s, room.time_s):
+        pool = pool_request.pool
+        if pool is None or pool_request.done_s > room.time_s or facts.is_pool_shrinking(pool_request.name, room.time_s):
             continue
         rentals = [rental for rental in record.rentals if rental.pool == pool.name]
         if any(rental.is_lost or _is_starting(facts, rental, room.time_s) for rental in rentals):
@@ -342,7 +342,7 @@ def _fits_on_new_hosts(room: Vacancies, request: ResourceRequest) -> bool:
                 amounts.subtract(file.amounts)
         left = pool.max_hosts - sum(rental.start_s <= room.time_s < rental.end_s for rental in rentals)
         ends_s = room.time_s + pool.lifetime_ms / 1_000 if pool.lifetime_ms else NEVER
-        hosts = [_host_of_pool(order.template, f"new{number}", amounts, ends_s) for number in range(left)]
+        hosts = [_host_of_pool(pool_request.template, f"new{number}", amounts, ends_s) for number in range(left)]
         if hosts and room.with_hosts(hosts).has_space(request):
             return True
     return False

@@ -1,7 +1,7 @@
 """Writes the record of a simulated run, which is all that the judge gets to see.
 
     ledger.py     the processes that the hosts have really run
-    orders.py     the files and orders that people have sent, read from the wire
+    requests.py   the files and requests that people have sent, read from the wire
     troubles.py   what has gone wrong meanwhile
     recorder.py   puts the three together
 

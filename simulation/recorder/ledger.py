@@ -35,7 +35,7 @@ _KILLERS = {"": EndedBy.SCHEDULER, DRAIN: EndedBy.DRAIN, PREEMPTION: EndedBy.PRE
 
 
 class _Kill(NamedTuple):
-    """The first order to kill a task that a master has sent."""
+    """The first request to kill a task that a master has sent."""
 
     time_us: int
     by: EndedBy
@@ -52,7 +52,7 @@ def ports_of(resources: Resources) -> list[int]:
 
 
 class Ledger:
-    """Has each host keep its containers, and notes who orders which task killed."""
+    """Has each host keep its containers, and notes who asks for which task to be killed."""
 
     def __init__(self, sim: SimCluster) -> None:
         self._sim = sim

@@ -13,9 +13,9 @@ from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.cluster.cloud import Instance
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.masters import SimRestore
-from mesos_actor.simulation.judge.record import NEVER, Host, Order, Record, Rental, Restore, Sickness, Stop, VolumeCopy
+from mesos_actor.simulation.judge.record import NEVER, Host, Request, Record, Rental, Restore, Sickness, Stop, VolumeCopy
 from mesos_actor.simulation.recorder.ledger import Ledger, ports_of, seconds_of
-from mesos_actor.simulation.recorder.orders import Orders
+from mesos_actor.simulation.recorder.requests import Requests
 from mesos_actor.simulation.recorder.troubles import Troubles
 from mesos_actor.simulation.world.schedule import START_US
 from mesos_actor.simulation.world.trace import Event
@@ -41,7 +41,7 @@ class Recorder:
             overdue_after_s=settings.overdue_after_ms / 1_000,
         )
         self.ledger = Ledger(sim)
-        self.orders = Orders(sim, record)
+        self.requests = Requests(sim, record)
         self.troubles = Troubles(sim)
         self._since_s: dict[str, float] = {}
         self._notices_s: dict[str, float] = {}
@@ -60,7 +60,7 @@ class Recorder:
         processes = self.ledger.read()
         arrivals = (arrival for agent in sim.agents for arrival in agent.arrivals)
         return replace(
-            self.orders.read(),
+            self.requests.read(),
             end_s=sim.now_s,
             processes=processes,
             held_rooms=self.ledger.read_held_rooms(processes),
@@ -77,8 +77,8 @@ class Recorder:
 
     def _restore_of(self, restore: SimRestore) -> Restore:
         lost_s = seconds_of(restore.imported_us)
-        releases = (order for order in self.orders.releases() if order.done_s > lost_s)
-        return Restore(seconds_of(restore.backup_us), lost_s, next(releases, Order(sent_s=NEVER)))
+        releases = (request for request in self.requests.releases() if request.done_s > lost_s)
+        return Restore(seconds_of(restore.backup_us), lost_s, next(releases, Request(sent_s=NEVER)))
 
     def _host_of(self, agent: SimAgent) -> Host:
         settings = agent.settings
@@ -146,7 +146,7 @@ class TroubleWatch(ClusterInvariant):
     def look(self, event: Event) -> None:
         troubles = self._recorder.troubles
         if event.kind == "timer":
-            self._recorder.orders.look()
+            self._recorder.requests.look()
         elif event.kind == "break":
             troubles.note_moment(event.host)
         elif event.kind == "exit" and (agent := self.agent_on(event.host)):

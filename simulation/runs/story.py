@@ -144,7 +144,7 @@ def _text_of(step: AnyStep, files: dict[str, dict[str, Any]]) -> str:
         case workload.OrderJob():
             given = msgspec.to_builtins(step.order)
             keys = ", ".join(f"{key} = {_inline(value)}" for key, value in given.items() if key != "do")
-            return f"{step.job} gets the order {step.order.verb()} {keys}".strip()
+            return f"{step.job} gets the request {step.order.verb()} {keys}".strip()
         case workload.DrainAgent(evicts=True, deadline_ms=0, force=False):
             return f"agent{step.agent} is drained for {step.lasts_us / SECOND_US:g} s"
         case workload.CancelJob():

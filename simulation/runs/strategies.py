@@ -116,7 +116,7 @@ def fault_plans(
         return replayed
     if current is not None:
         current.draws_faults = True
-    order = RandomFaults(
+    request = RandomFaults(
         0,
         tuple(kinds),
         max_faults,
@@ -129,14 +129,14 @@ def fault_plans(
     # Two numbers, so that hypothesis can keep the kinds of an example with a high score, and vary the rest.
     swarm, seed = _draw_seeds(draw, 2)
     if swarm == seed == 0:
-        return Plan.of([replace(order, max_faults=0)])
+        return Plan.of([replace(request, max_faults=0)])
 
     rng = random.Random(swarm)
     enabled = [kind for kind in kinds if kind not in EVICTIONS and rng.random() < ENABLING_CHANCE.get(kind, 0.5)]
     seed ^= rng.randrange(MAX_SEED)
     enabled += [kind for kind in kinds if kind in EVICTIONS and rng.random() < EVICTION_CHANCE]
     strands_a_task = "isolate" in kinds and random.Random(seed).random() < STRANDING_CHANCE
-    return Plan.of([replace(order, seed=seed, kinds=tuple(enabled) or order.kinds, strands_a_task=strands_a_task)])
+    return Plan.of([replace(request, seed=seed, kinds=tuple(enabled) or request.kinds, strands_a_task=strands_a_task)])
 
 
 @st.composite

@@ -19,7 +19,7 @@ from mesos_actor.protocol.environment import INDEX
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Order, Query, QueryResult, TimeRequest
+from mesos_actor.protocol.messages.clients import ChangeRequest, Query, QueryResult, TimeRequest
 from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
 from mesos_actor.protocol.messages.hosts import ApplyPool
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
@@ -89,11 +89,11 @@ class _Client(BasePort):
 class Replay:
     """One replay of a prepared workload, to whose oddities it adds the jobs that did not run as they should.
 
-    `settings` are fields of MasterSettings. Raises InvalidInput if the master refuses one of the operator's `orders`.
+    `settings` are fields of MasterSettings. Raises InvalidInput if the master refuses one of the operator's `requests`.
     """
 
     def __init__(
-        self, workload: Workload, settings: Mapping[str, int] | None = None, orders: Sequence[Order] = (), seed: int = 0
+        self, workload: Workload, settings: Mapping[str, int] | None = None, requests: Sequence[ChangeRequest] = (), seed: int = 0
     ) -> None:
         self._workload = workload
         self._outcomes = [JobOutcome(job) for job in workload.jobs]
@@ -116,13 +116,13 @@ class Replay:
         self.sim.world.listen(ContainerExited, self._end_task)
         self._add_hosts()
         pools = [ApplyPool(OperationId(group.pool.name), group.pool) for group in workload.hosts if group.pool]
-        for order in (*orders, *pools):
-            self._order(OPERATOR, order)
+        for request in (*requests, *pools):
+            self._request(OPERATOR, request)
         self._origin_s = self.sim.now_s
         self._origin_us = self.sim.world.schedule.now_us
         #: How long an empty cluster may take to start what waits.
         self._patience_s = STEP_S + max(
-            (workload.boot_s + order.pool.start_after_ms / 1_000 for order in pools), default=0
+            (workload.boot_s + request.pool.start_after_ms / 1_000 for request in pools), default=0
         )
 
     def run(self, report_progress: Callable[[int, float], None] = lambda _started, _now_s: None) -> list[JobOutcome]:
@@ -182,7 +182,7 @@ class Replay:
         self.sim.until(lambda: bool(client.answers), ANSWER_WITHIN_S)
         return client.answers.pop()
 
-    def _order(self, principal: str, request: Message) -> OperationResult:
+    def _request(self, principal: str, request: Message) -> OperationResult:
         answer = self._ask(principal, request)
         assert isinstance(answer, OperationResult | Refused), answer
         if isinstance(answer, Refused) or not answer.ok:
@@ -197,7 +197,7 @@ class Replay:
             checked = batch_spec(spec)
             self._check_time_limit(principal, checked.task[0].time_request(job.role))
             request = Submission("batch", spec).message(f"job{number}", Batch(checked))
-            outcome.framework_id = self._order(principal, request).data.decode()
+            outcome.framework_id = self._request(principal, request).data.decode()
         except InvalidInput as refusal:
             self._workload.count_oddity("refused", f"{job.source}: {refusal}")
 

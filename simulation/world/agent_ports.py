@@ -147,29 +147,29 @@ def _output(session: FakeSession) -> Iterator[ExecResult]:
         yield session.reads.answer(data, wait_status=session.wait_status)
 
 
-def passes_by_default(order: StartCheck) -> bool:
+def passes_by_default(request: StartCheck) -> bool:
     """Return True, except for the command `false` and the path `/false`."""
-    return "false" not in order.check.argv and order.check.path != "/false"
+    return "false" not in request.check.argv and request.check.path != "/false"
 
 
 class FakeProber:
     """Asks `probes` for each result, and `gauge` for each number."""
 
-    def __init__(self, order: StartCheck, probes: Probes, gauge: Callable[[], float | None] = lambda: None) -> None:
+    def __init__(self, request: StartCheck, probes: Probes, gauge: Callable[[], float | None] = lambda: None) -> None:
         self._gauge = gauge
-        self._order = order
+        self._request = request
         self._probes = probes
 
     def probe(self) -> Probe:
-        if self._order.sample is not None:
+        if self._request.sample is not None:
             while (number := self._gauge()) is None:
                 yield True
             return round(number * 1_000), ""
-        if self._order.purpose == LISTENERS:
+        if self._request.purpose == LISTENERS:
             return 0, "a simulated task listens on all addresses"
-        while (passes := self._probes(self._order)) is None:
+        while (passes := self._probes(self._request)) is None:
             yield True
-        good, bad = (200, 503) if self._order.check.kind in (HTTP, HTTPS) else (0, 1)
+        good, bad = (200, 503) if self._request.check.kind in (HTTP, HTTPS) else (0, 1)
         code = good if passes else bad
         return code, f"status {code}"
 
@@ -239,17 +239,17 @@ class FakeTransfers(AnsweringPort):
         elif isinstance(message, RunTransfer):
             yield self._receive(message)
 
-    def _receive(self, order: RunTransfer) -> TransferReport:
-        move_id = order.move.move_id
+    def _receive(self, request: RunTransfer) -> TransferReport:
+        move_id = request.move.move_id
         if self._is_full():
             return TransferReport(move_id, error="its disk lacks the space")
-        if not (order.peer.is_ready and order.peer.endpoint):
-            return TransferReport(move_id, key="key", is_ready=bool(order.peer.endpoint))
+        if not (request.peer.is_ready and request.peer.endpoint):
+            return TransferReport(move_id, key="key", is_ready=bool(request.peer.endpoint))
 
         began_us = self._began_us.setdefault(move_id, self._now_us())
         if self._now_us() < began_us + self.COPY_US:
             return TransferReport(move_id, key="key", is_ready=True)
-        for original, directory in zip(order.peer.endpoint.split(), order.directories, strict=True):
+        for original, directory in zip(request.peer.endpoint.split(), request.directories, strict=True):
             if directory.role == ROLE:
                 host, _, version = original.partition("/")
                 source = self._checkpoints_of(host).contents.get(
@@ -260,7 +260,7 @@ class FakeTransfers(AnsweringPort):
                 own.arrived_us = dict.fromkeys(source, began_us) | own.arrived_us
             else:
                 self._arrivals.append(Arrival(original, directory.version, began_us))
-        return TransferReport(move_id, key="key", is_ready=True, digest=order.peer.digest)
+        return TransferReport(move_id, key="key", is_ready=True, digest=request.peer.digest)
 
 
 class FakeTemplates(AnsweringPort):

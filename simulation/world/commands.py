@@ -77,7 +77,7 @@ def run_of(launch: LaunchContainer) -> Run:
             return Run(exit_status=3) if "flaky" in launch.command.argv else run_of(launch)
 
     Args:
-        launch: The agent's order to start a container.
+        launch: The agent's request to start a container.
     """
     if launch.executor:
         return Run(duration_us=None)

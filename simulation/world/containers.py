@@ -677,31 +677,31 @@ class FakeSandbox(BasePort):
         entries = tuple(DirectoryEntry(name, 0o100644, 1, len(files[name]), 0, "root", "root") for name in names)
         return FileList(message.operation_id, entries, is_directory=not message.path)
 
-    def _collect(self, order: CollectGarbage) -> GarbageCollected:
-        removed = self._expired(order)
+    def _collect(self, request: CollectGarbage) -> GarbageCollected:
+        removed = self._expired(request)
         self._remove(removed, is_for_room=False)
 
         present = {framework_id for framework_id, _ in self._survivors.files}
-        vanished = tuple(framework_id for framework_id in order.frameworks if framework_id not in present)
+        vanished = tuple(framework_id for framework_id in request.frameworks if framework_id not in present)
         return GarbageCollected(tuple(removed), 0, len(self._survivors.ended_us), vanished)
 
-    def _expired(self, order: CollectGarbage) -> list[ContainerId]:
-        newest_us = self._true_us() - order.max_age_ms * 1_000
-        return [name for name in self._ended(order.keep) if self._survivors.ended_us[name] < newest_us]
+    def _expired(self, request: CollectGarbage) -> list[ContainerId]:
+        newest_us = self._true_us() - request.max_age_ms * 1_000
+        return [name for name in self._ended(request.keep) if self._survivors.ended_us[name] < newest_us]
 
-    def _make_room(self, order: MakeRoom) -> RoomMade:
+    def _make_room(self, request: MakeRoom) -> RoomMade:
         survivors = self._survivors
-        discarded = [name for _, name in order.discard if name in survivors.ended_us]
+        discarded = [name for _, name in request.discard if name in survivors.ended_us]
         self._remove(discarded, is_for_room=True)
 
         def size_of(name: ContainerId) -> int:
-            if order.counts_inodes:
+            if request.counts_inodes:
                 return 1 + survivors.written_files.get(name, 0)
             return survivors.written_bytes.get(name, 0)
 
-        free = self._space().free_inodes if order.counts_inodes else self._space().free_bytes
-        missing = wanted_room(order, free) - free
-        decision = decide_what_goes(order, missing, has_caches=False, ended=self._ended(order.keep), size_of=size_of)
+        free = self._space().free_inodes if request.counts_inodes else self._space().free_bytes
+        missing = wanted_room(request, free) - free
+        decision = decide_what_goes(request, missing, has_caches=False, ended=self._ended(request.keep), size_of=size_of)
         if decision.action is Action.KILL_TASK:
             return RoomMade(tuple(discarded), to_kill=decision.containers[0])
 

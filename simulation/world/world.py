@@ -96,7 +96,7 @@ class World:
         self.on_random: Callable[[faults.RandomFaults], None] = _refuse_random
         """Starts to draw faults. Only a cluster knows enough of its hosts for that."""
         self.on_eviction: Callable[[faults.Eviction], bool] = lambda fault: False
-        """Gives the orders of an eviction, and returns whether there was something to evict. A cluster sets it."""
+        """Sends the requests of an eviction, and returns whether there was something to evict. A cluster sets it."""
         self.callbacks = CallbackLog(self.schedule)
         """What the callbacks of frameworks and executors got."""
         self._arrange(self.plan.timed)

@@ -267,16 +267,16 @@ def test_a_new_leader_may_call_for_the_agent(bench: Bench) -> None:
     assert [(to, type(m)) for to, m in bench.ctx.sent()] == [(M2, Pong), (M2, RegisterAgent)]
 
 
-def test_an_operators_order_is_confirmed(bench: Bench) -> None:
+def test_an_operators_request_is_confirmed(bench: Bench) -> None:
     container = start(bench, command("t"))
-    order = KillTask(Term(3), F, TaskId("t"), 0, Principal("ops"))
+    request = KillTask(Term(3), F, TaskId("t"), 0, Principal("ops"))
 
-    messages = bench.tell(M1, order)
+    messages = bench.tell(M1, request)
     assert [type(message) for message in messages] == [Update, KillContainer, KillTaken]
     assert messages[-1] == KillTaken(F, TaskId("t"))
     bench.port(ContainerExited(container, 0, signal=15, killed=True))
-    assert only(KillTaken, bench.tell(M1, order)), "it has ended"
-    assert bench.tell(M2, order) == []
+    assert only(KillTaken, bench.tell(M1, request)), "it has ended"
+    assert bench.tell(M2, request) == []
 
 
 @pytest.mark.parametrize("principal", ["executor:x", "mallory"])
@@ -288,7 +288,7 @@ def test_only_the_master_is_obeyed(bench: Bench, principal: str) -> None:
 
 
 def test_running_tasks_match_the_report_to_a_new_master(bench: Bench) -> None:
-    """Cut off, it has asked another master; then an order of the one that it left arrives. (Found by a storm of
+    """Cut off, it has asked another master; then a request of the one that it left arrives. (Found by a storm of
     faults: the new master answered the framework's question with GONE, and the task ran.)"""
     start(bench, command("known"))
     report = only(RegisterAgent, bench.fire("ping"))
@@ -305,7 +305,7 @@ def test_running_tasks_match_the_report_to_a_new_master(bench: Bench) -> None:
 
 @pytest.mark.parametrize("term", [3, 4])
 @pytest.mark.parametrize("launched", [(), ((F, TaskId("t")),)])
-def test_an_order_of_the_master_that_is_being_asked_waits_for_its_answer(
+def test_a_request_of_the_master_that_is_being_asked_waits_for_its_answer(
     launched: tuple[tuple[FrameworkId, TaskId], ...], term: int
 ) -> None:
     """A slow master answers a first question, which has been repeated, and offers what is here at once."""
@@ -326,7 +326,7 @@ def test_an_order_of_the_master_that_is_being_asked_waits_for_its_answer(
 
 
 @pytest.mark.parametrize("why", ["link", "condition", "many"])
-def test_a_postponed_order_may_be_discarded(why: str) -> None:
+def test_a_postponed_request_may_be_discarded(why: str) -> None:
     bench = Bench()
     tasks = [command(f"t{number}") for number in range(MAX_QUEUED_TASKS + 1 if why == "many" else 1)]
     bench.tell(M1, run(*tasks))
@@ -562,7 +562,7 @@ def test_reports_of_unknown_containers_are_dismissed(bench: Bench) -> None:
     assert bench.port(ContainerFailed(ContainerId("x"), "spawn", "")) == [ForgetContainer(ContainerId("x"))]
 
 
-def test_orders_of_an_older_term_are_refused(bench: Bench) -> None:
+def test_requests_of_an_older_term_are_refused(bench: Bench) -> None:
     start(bench, command("known"))
 
     messages = bench.tell(M2, run(command("known"), command("t"), term=2))
@@ -696,7 +696,7 @@ def test_the_principal_of_a_kill_is_stored_with_the_tasks_end(bench: Bench) -> N
 
     (task,) = bench.agent.workload.ended
     assert task.history[-1][1] == "KILLED"
-    assert task.history[-1][3].endswith("; killed by the order of 'ann', not of its job")
+    assert task.history[-1][3].endswith("; killed at the request of 'ann', not of its job")
 
 
 def recalled(message: Message) -> tuple[str, str]:
@@ -711,16 +711,16 @@ def test_a_removed_framework_ends_silently(bench: Bench) -> None:
     ended, live = start(bench, command("ended")), start(bench, command("live"))
     bench.port(ContainerExited(ended, 0))
 
-    told, *orders = bench.tell(M1, ShutdownFramework(Term(3), F))
+    told, *requests = bench.tell(M1, ShutdownFramework(Term(3), F))
     assert recalled(told) == ("ended", "FINISHED")
-    assert orders == [KillContainer(live, 3_000)]
+    assert requests == [KillContainer(live, 3_000)]
     (pong,) = bench.tell(M1, Ping(Term(3)))
     assert isinstance(pong, Pong) and isinstance(told, RecalledTasks) and pong.reports == told.number == 1
     assert updates(bench.tell(M1, run(command("new")))) == [("new", "DROPPED", "FRAMEWORK_REMOVED")]
-    pong, told, *orders = bench.port(ContainerExited(live, None, 15, killed=True))
+    pong, told, *requests = bench.port(ContainerExited(live, None, 15, killed=True))
     assert isinstance(pong, Pong) and not pong.leaving
     assert recalled(told) == ("live", "KILLED")
-    assert orders == [ForgetContainer(live)]
+    assert requests == [ForgetContainer(live)]
     assert bench.disk == before | bench.ended()
     assert [(task.task_id, task.state.value) for task in bench.agent.workload.ended] == [
         ("ended", "FINISHED"),
@@ -895,8 +895,8 @@ def test_opaque_bytes_travel_both_ways(bench: Bench) -> None:
 
 
 def test_a_framework_speaks_to_its_own_executors_without_the_master(bench: Bench) -> None:
-    order = RunTasks(Term(3), F, FrameworkInfo("fw", principal=Principal("ann")), Role("*"), (custom("a"),))
-    container = only(LaunchContainer, bench.tell(M1, order)).container_id
+    request = RunTasks(Term(3), F, FrameworkInfo("fw", principal=Principal("ann")), Role("*"), (custom("a"),))
+    container = only(LaunchContainer, bench.tell(M1, request)).container_id
     bench.tell(EXECUTOR, register_executor(container), f"executor:{container}")
     there = ToExecutor(F, AgentId("c-S1"), ExecutorId("e"), b"x")
     scheduler = Address("peer:ann/framework")
@@ -1019,11 +1019,11 @@ def test_a_kill_under_way_goes_on_after_a_restart(bench: Bench, asked_ms: int, g
 
 def test_an_executors_shutdown_goes_on_after_a_restart(bench: Bench) -> None:
     container = with_executor(bench, custom("a"))
-    order = only(ShutdownYourself, bench.tell(M1, ShutdownExecutor(Term(3), F, ExecutorId("e"))))
+    request = only(ShutdownYourself, bench.tell(M1, ShutdownExecutor(Term(3), F, ExecutorId("e"))))
     again = bench.restart()
     again.port(ContainersRecovered((RecoveredContainer(container, True),)))
 
-    assert again.tell(EXECUTOR, register_executor(container), f"executor:{container}")[-1] == order
+    assert again.tell(EXECUTOR, register_executor(container), f"executor:{container}")[-1] == request
     assert f"shutdown:{container}" in again.timers
 
 
@@ -1154,9 +1154,9 @@ def test_an_executor_reads_its_own_sandbox_only(bench: Bench) -> None:
 def test_only_its_frameworks_principal_writes_to_a_commands_input(
     bench: Bench, principal: str, container: str, path: str, reason: str
 ) -> None:
-    order = run(command("t"))
-    order = replace(order, framework=replace(order.framework, principal=Principal("owner")))
-    launched = only(LaunchContainer, bench.tell(M1, order)).container_id
+    request = run(command("t"))
+    request = replace(request, framework=replace(request.framework, principal=Principal("owner")))
+    launched = only(LaunchContainer, bench.tell(M1, request)).container_id
     message = WriteFile(ContainerId(container or launched), F, path, 0, b"x", operation_id=OperationId("mine"))
 
     answers = bench.tell(Address("peer:cli/framework"), message, principal)

@@ -20,11 +20,11 @@ from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.spawn_errors import SpawnError
 
 
-def start(order: dict[str, Any]) -> dict[str, Any]:
+def start(request: dict[str, Any]) -> dict[str, Any]:
     reader, writer = os.pipe2(os.O_CLOEXEC)
     pid = os.fork()
     if pid == 0:
-        become(order, writer)
+        become(request, writer)
     os.close(writer)
     with os.fdopen(reader, "rb") as pipe:
         told = pipe.read(4096)
@@ -34,23 +34,23 @@ def start(order: dict[str, Any]) -> dict[str, Any]:
     return {"pid": pid}
 
 
-def become(order: dict[str, Any], writer: int) -> NoReturn:
+def become(request: dict[str, Any], writer: int) -> NoReturn:
     try:
         os.setsid()
-        if order.get("cgroup"):
-            with open(order["cgroup"], "w") as procs:
+        if request.get("cgroup"):
+            with open(request["cgroup"], "w") as procs:
                 procs.write("0")
-        if order.get("user"):
+        if request.get("user"):
             os.setgroups([])
-            os.setresgid(*[order["user"]] * 3)
-            os.setresuid(*[order["user"]] * 3)
+            os.setresgid(*[request["user"]] * 3)
+            os.setresuid(*[request["user"]] * 3)
             linux_calls.prctl(linux_calls.PR_SET_DUMPABLE, 1)  # as a process that never was root is
         os.dup2(os.open("/dev/null", os.O_RDONLY), 0)
-        out = os.open(order["out"], os.O_WRONLY | os.O_APPEND)
+        out = os.open(request["out"], os.O_WRONLY | os.O_APPEND)
         os.dup2(out, 1)
         os.dup2(out, 2)
-        confinement.enter(order["fields"])
-        os.execve(order["argv"][0], order["argv"], order["env"])
+        confinement.enter(request["fields"])
+        os.execve(request["argv"][0], request["argv"], request["env"])
     except SpawnError as error:
         os.write(writer, error.text.encode())
     except BaseException as error:  # noqa: BLE001 - told to the test
@@ -62,14 +62,14 @@ def main() -> None:
     unpacker = msgpack.Unpacker(raw=False)
     while data := os.read(0, 65536):
         unpacker.feed(data)
-        for order in unpacker:
-            if "term" in order:
-                os.kill(order["term"], signal.SIGTERM)
+        for request in unpacker:
+            if "term" in request:
+                os.kill(request["term"], signal.SIGTERM)
                 answer: dict[str, Any] = {}
-            elif "wait" in order:
-                answer = {"code": os.waitstatus_to_exitcode(os.waitpid(order["wait"], 0)[1])}
+            elif "wait" in request:
+                answer = {"code": os.waitstatus_to_exitcode(os.waitpid(request["wait"], 0)[1])}
             else:
-                answer = start(order)
+                answer = start(request)
             sys.stdout.write(json.dumps(answer) + "\n")
             sys.stdout.flush()
 

@@ -67,15 +67,15 @@ class Launcher:
         self.directory = directory
         self.count = 0
 
-    def ask(self, order: dict[str, Any]) -> dict[str, Any]:
+    def ask(self, request: dict[str, Any]) -> dict[str, Any]:
         assert self.process.stdin is not None
         assert self.process.stdout is not None
-        self.process.stdin.write(msgpack.packb(order))
+        self.process.stdin.write(msgpack.packb(request))
         self.process.stdin.flush()
         answer: dict[str, Any] = json.loads(self.process.stdout.readline())
         return answer
 
-    def order(self, plan: Confinement, argv: list[str], **more: Any) -> dict[str, Any]:
+    def request(self, plan: Confinement, argv: list[str], **more: Any) -> dict[str, Any]:
         self.count += 1
         out = self.directory / f"out.{self.count}"
         out.touch()
@@ -86,7 +86,7 @@ class Launcher:
 
     def start(self, plan: Confinement, script: str | list[str], **more: Any) -> Launched:
         argv = ["/bin/sh", "-c", script] if isinstance(script, str) else script
-        answer = self.ask(self.order(plan, argv, **more))
+        answer = self.ask(self.request(plan, argv, **more))
         assert "error" not in answer, answer
         return Launched(self, answer["pid"], self.out)
 
@@ -94,7 +94,7 @@ class Launcher:
         return self.start(plan, script, **more).ended()
 
     def refusal(self, plan: Confinement, **more: Any) -> str:
-        return str(self.ask(self.order(plan, ["/bin/true"], **more)).get("error"))
+        return str(self.ask(self.request(plan, ["/bin/true"], **more)).get("error"))
 
 
 @pytest.fixture(scope="module")
@@ -214,7 +214,7 @@ def test_failures_are_told(launcher: Launcher, image: Path, tmp_path: Path) -> N
     assert text.startswith("/not/here does not exist on this host; make it")
     text = launcher.refusal(Confinement(), user=NOBODY)
     assert text.endswith("Operation not permitted; an agent that is not root needs a user namespace for that")
-    answer = launcher.ask(launcher.order(Confinement(), ["/bin/true"]) | {"fields": {"teleport": True}})
+    answer = launcher.ask(launcher.request(Confinement(), ["/bin/true"]) | {"fields": {"teleport": True}})
     assert "cannot do teleport" in answer["error"]
 
 

@@ -236,7 +236,7 @@ class Cluster(LocalCluster):
         if self.framework(framework_id).get("state") != "active":
             return {}
         message = Instruct(client.new_id(), FrameworkId(framework_id), b'{"do": "show"}')
-        answer = Connection(self.masters, str(self.key_dir), timeout_s=LIMIT_S).order(message)
+        answer = Connection(self.masters, str(self.key_dir), timeout_s=LIMIT_S).request(message)
         found: dict[str, Any] = json.loads(answer.data)
         return found
 

@@ -128,7 +128,7 @@ class Masters(Cluster):
 
     def set_weight(self, role: str, milli: int) -> None:
         message = SetRoleWeight(client.new_id(), Role(role), milli)
-        Connection(self.masters, str(self.key_dir), timeout_s=LIMIT_S).order(message)
+        Connection(self.masters, str(self.key_dir), timeout_s=LIMIT_S).request(message)
 
     def weights(self, of: int = 0) -> dict[str, int]:
         """All weights as the leader has them; with `of`, as that master has applied them."""

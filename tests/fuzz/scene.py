@@ -70,9 +70,9 @@ class Scene:
             # The master itself may have reported a full disk; a real disk port follows that up when there is room.
             self.put(sim.master, "disk", sim.master.address("registry"), DiskSpace(1 << 30, 0))
         sim.run(20)
-        if not everybody_lives and sim.leader.cluster.access.enforced:  # a valid order with the cluster's key
-            order = ChangeAccess(OperationId("open-again"), enforced=False)
-            self.put(self.strangers["cluster"], "stranger", sim.master.address("master"), order)
+        if not everybody_lives and sim.leader.cluster.access.enforced:  # a valid request with the cluster's key
+            request = ChangeAccess(OperationId("open-again"), enforced=False)
+            self.put(self.strangers["cluster"], "stranger", sim.master.address("master"), request)
             sim.run(1)
         sim.check()
         assert sim.world.failures == []

@@ -63,11 +63,11 @@ def unread_answers(bench: Bench) -> list[object]:
     return [message for message in bench.inbox.messages if not isinstance(message, ReportSlowStarts)]
 
 
-def test_orders_of_anybody_but_the_agent_are_refused(bench: Bench, make_launch: Launch) -> None:
+def test_requests_of_anybody_but_the_agent_are_refused(bench: Bench, make_launch: Launch) -> None:
     """An executor has a key that reaches this mailbox, and is a user's program."""
     bench.send(make_launch(A, SLEEP))
     bench.expect(ContainerStarted, A)
-    orders = (
+    requests = (
         make_launch(B, TRUE),
         KillContainer(A, 0),
         UpdateContainer(A, Resources()),
@@ -78,8 +78,8 @@ def test_orders_of_anybody_but_the_agent_are_refused(bench: Bench, make_launch: 
     )
 
     for principal in (f"executor:{A}", "cluster", "anonymous"):
-        for order in orders:
-            bench.port.on_message(Address("peer:1/executor"), "", Principal(principal), order)
+        for request in requests:
+            bench.port.on_message(Address("peer:1/executor"), "", Principal(principal), request)
 
     bench.send(MeasureContainers((A, B)))
     assert [usage.container_id for usage in bench.expect(ContainerUsage).usages] == [A]

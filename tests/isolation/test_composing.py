@@ -162,7 +162,7 @@ def test_docker_is_made_where_an_engine_answers(tmp_path: Path, monkeypatch: pyt
     assert made._options.volume_roots == ("/srv",)
 
 
-def test_orders_of_strangers_are_refused(bench: ComposedBench) -> None:
+def test_requests_of_strangers_are_refused(bench: ComposedBench) -> None:
     bench.both.on_message(AGENT, "", Principal("executor:x"), launch(A, SLEEP))
 
     assert not bench.survivors.containers

@@ -116,17 +116,17 @@ class Files:
     def collect(self, max_age_ms: int, *keep: ContainerId) -> set[str]:
         return self.carry_out(CollectGarbage(max_age_ms, tuple(keep)))
 
-    def ask(self, order: Message) -> Message:
+    def ask(self, message: Message) -> Message:
         async def until_told() -> Message:
-            self.port.on_message(Address("/agent"), "", Principal("local"), order)
+            self.port.on_message(Address("/agent"), "", Principal("local"), message)
             while not self.answers:
                 await asyncio.sleep(0.001)
             return self.answers.pop()
 
         return self.loop.run_until_complete(asyncio.wait_for(until_told(), PATIENCE_S))
 
-    def carry_out(self, order: CollectGarbage | MakeRoom) -> set[str]:
-        answer = self.ask(order)
+    def carry_out(self, message: CollectGarbage | MakeRoom) -> set[str]:
+        answer = self.ask(message)
         assert isinstance(answer, GarbageCollected | RoomMade)
         return set(answer.removed)
 
@@ -302,14 +302,14 @@ def test_age_counts_from_the_end_and_not_from_the_last_write(files: Files, end: 
 
 
 @pytest.mark.parametrize(
-    ("order", "why"),
+    ("message", "why"),
     [(CollectGarbage(0, (B,)), "(gc_delay) was over"), (MakeRoom(0, discard=((FRAMEWORK, A),)), "disk was full")],
 )
-def test_readers_learn_when_and_why_a_sandbox_went(files: Files, order: CollectGarbage | MakeRoom, why: str) -> None:
+def test_readers_learn_when_and_why_a_sandbox_went(files: Files, message: CollectGarbage | MakeRoom, why: str) -> None:
     files.make(A)
     files.make(B)
     with mock.patch("time.time", return_value=4_102_444_800):
-        files.carry_out(order)
+        files.carry_out(message)
     files.port.close()
     files.start()
 
@@ -384,7 +384,7 @@ def test_the_oldest_tombstones_make_room(files: Files, monkeypatch: pytest.Monke
 
 @pytest.mark.parametrize("counts_inodes", [False, True])
 @pytest.mark.parametrize(("cached", "removed"), [(0, {"50", "40", "30"}), (2, {"50"}), (3, set())])
-def test_one_order_frees_what_is_missing_and_begins_with_the_caches(
+def test_one_request_frees_what_is_missing_and_begins_with_the_caches(
     files: Files, monkeypatch: pytest.MonkeyPatch, counts_inodes: bool, cached: int, removed: set[str]
 ) -> None:
     sandboxes = [files.make(ContainerId(str(age_s)), age_s) for age_s in (10, 20, 30, 40, 50)]
@@ -505,11 +505,11 @@ def test_closed_directories_are_removed(tmp_path: Path) -> None:
 
 def test_empty_framework_directory_goes_at_the_next_collection(files: Files) -> None:
     sandbox = files.make(A, age_s=100)
-    order = CollectGarbage(50_000, frameworks=(FRAMEWORK,))
-    assert files.ask(order) == GarbageCollected((A,))
+    message = CollectGarbage(50_000, frameworks=(FRAMEWORK,))
+    assert files.ask(message) == GarbageCollected((A,))
     os.utime(sandbox.parent, (0, 0))
 
-    assert files.ask(order) == GarbageCollected((), vanished=(FRAMEWORK,))
+    assert files.ask(message) == GarbageCollected((), vanished=(FRAMEWORK,))
     assert not sandbox.parent.exists()
 
 

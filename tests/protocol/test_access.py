@@ -102,8 +102,8 @@ def test_who_may_do_what_to_a_framework(principal: str, roles: str, expected: st
     assert [action for action, allowed in found.items() if allowed] == expected.split()
 
 
-def test_an_order_that_is_not_listed_needs_all_rights() -> None:
-    assert [ACCESS.order_error(name, "NewOrder") is None for name in ("bob", "olga", "cluster")] == [False, True, True]
+def test_a_request_that_is_not_listed_needs_all_rights() -> None:
+    assert [ACCESS.request_error(name, "NewRequest") is None for name in ("bob", "olga", "cluster")] == [False, True, True]
 
 
 @pytest.mark.parametrize(

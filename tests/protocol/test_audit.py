@@ -18,12 +18,12 @@ def lines(first: int, count: int, answer: str = "ok", principal: str = "a") -> t
     return tuple(AuditLine((1, number), 0, principal, "", "X", answer) for number in range(first, first + count))
 
 
-def test_an_order_is_described_without_its_bytes() -> None:
+def test_a_request_is_described_without_its_bytes() -> None:
     instruction = Instruct(OperationId("o"), FrameworkId("f"), b"password")
     change = ChangeAccess(OperationId("o"), (rule("bob", roles="a b"),))
 
-    assert audit.order_text(instruction) == "Instruct framework_id=f data=(8 bytes)"
-    assert audit.order_text(change) == "ChangeAccess rules=(name=bob roles=a,b) enforced=True"
+    assert audit.request_text(instruction) == "Instruct framework_id=f data=(8 bytes)"
+    assert audit.request_text(change) == "ChangeAccess rules=(name=bob roles=a,b) enforced=True"
     assert len(audit.shortened("\N{SNOWMAN}" * 999).encode()) == audit.MAX_CHARS
 
 
@@ -31,13 +31,13 @@ def test_an_answer_is_kept_whichever_write_comes_last() -> None:
     assert audit.merged(lines(0, 1), lines(0, 1, "")) == audit.merged(lines(0, 1, ""), lines(0, 1)) == lines(0, 1)
 
 
-def test_refused_orders_evict_no_effective_one() -> None:
+def test_refused_requests_evict_no_effective_one() -> None:
     kept = audit.merged(lines(0, 5), lines(5, 2 * audit.MAX_OWN_LINES, "unauthorized: no"))
 
     assert kept[:5] == lines(0, 5) and len(kept) == 5 + audit.MAX_REFUSED_LINES
 
 
-def test_an_order_is_added_to_a_full_log_without_reading_it() -> None:
+def test_a_request_is_added_to_a_full_log_without_reading_it() -> None:
     reads: list[str] = []
 
     class Watched(AuditLine, frozen=True):

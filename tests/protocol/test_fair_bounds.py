@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from mesos_actor.actors.master_parts.kills import MAX_ORDERS, KillOrder, KillOrders
+from mesos_actor.actors.master_parts.kills import MAX_REQUESTS, KillRequest, KillRequests
 from mesos_actor.isolation.cgroups.isolator import without_other_huge_pages
 from mesos_actor.isolation.cgroups.limits import Limits
 from mesos_actor.protocol.access import Access
@@ -51,13 +51,13 @@ def test_a_flood_of_events_keeps_an_older_one_of_another_owner() -> None:
 
 
 def test_a_flood_of_kills_leaves_room_for_others() -> None:
-    orders = KillOrders(Access(AccessTable((rule("@lab", members="eve mallory", roles="lab/a"),), enforced=True)))
+    requests = KillRequests(Access(AccessTable((rule("@lab", members="eve mallory", roles="lab/a"),), enforced=True)))
 
     def put(principal: str, number: int) -> bool:
         message = KillByOperator(OperationId(str(number)), TaskId("t"))
-        return orders.put(KillOrder(Address(principal), message, Principal(principal), 0))
+        return requests.put(KillRequest(Address(principal), message, Principal(principal), 0))
 
-    assert sum(put("eve", number) for number in range(MAX_ORDERS // 2 + 1)) == MAX_ORDERS // 2
+    assert sum(put("eve", number) for number in range(MAX_REQUESTS // 2 + 1)) == MAX_REQUESTS // 2
     assert not put("mallory", 0)
     assert put("ann", 0)
 

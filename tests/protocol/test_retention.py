@@ -17,8 +17,8 @@ def decide(ended: dict[str, int], running: dict[str, int] | None, has_caches: bo
     names = list(map(ContainerId, ended))
     unfetched = tuple(name for name in names if name.startswith("result"))
     excesses = None if running is None else tuple((ContainerId(name), size) for name, size in running.items())
-    order = MakeRoom(MISSING, unfetched=unfetched, excesses=excesses)
-    return decide_what_goes(order, MISSING, has_caches, names, ended.__getitem__)
+    request = MakeRoom(MISSING, unfetched=unfetched, excesses=excesses)
+    return decide_what_goes(request, MISSING, has_caches, names, ended.__getitem__)
 
 
 def test_caches_go_before_anything_else() -> None:

@@ -822,7 +822,7 @@ def test_disks_of_before_the_restore_are_refused(tmp_path: Path) -> None:
 
 
 def test_a_restored_cluster_has_terms_that_agents_have_not_seen(tmp_path: Path) -> None:
-    """They refuse orders of an older term than they have seen, and those of the backup are old."""
+    """They refuse requests of an older term than they have seen, and those of the backup are old."""
     group = Group(3, start=False)
     imported(group, tmp_path, dict.fromkeys("abc", backup()))
     for name in group.names:

@@ -20,7 +20,7 @@ from tests.features.jobs.job_cluster import ask, data_of, instruct, rows, submit
 TASK = {"name": "t", "command": ["sleep", "9999"]}
 SERVICE = {**TASK, "name": "web", "role": "shop", "ports": ["http"], "volume": {"name": "data", "size": 64}}
 WINDOW = MaintenanceWindow((MachineId("spare"),), Unavailability(1 << 62, 1))
-ORDERS = (
+REQUESTS = (
     PutSecret(OperationId("secret"), Role("shop"), SecretValue("token", b"hush")),
     Invite(OperationId("invite"), "0" * 40, "bob", 1, 3_600_000),
     ChangeMaintenance(OperationId("window"), "add", (WINDOW,)),
@@ -35,8 +35,8 @@ def sample_answers() -> dict[str, Any]:
     cron = submit(sim, "cron", {"name": "nightly", "schedule": "0 3 * * *", "task": [TASK]})
     batch = submit(sim, "batch", {"name": "large", "task": [{**TASK, "cpus": 100}]})
     instruct(sim, cron, "trigger")
-    for order in ORDERS:
-        data_of(ask(sim, order, "cluster"))
+    for request in REQUESTS:
+        data_of(ask(sim, request, "cluster"))
     sim.run(30)
 
     answers = {

@@ -133,7 +133,7 @@ def test_a_large_job_is_uploaded_once_and_only_to_the_leader(monkeypatch: pytest
 
     monkeypatch.setattr(Client, "ask", ask)
     job = SubmitJob(OperationId("o"), "batch", FrameworkInfo("b"), (bytes(MAX_CHUNK_BYTES),) * 30, "digest")
-    asyncio.run(Client((A, B, C), None).order(job))
+    asyncio.run(Client((A, B, C), None).request(job))
 
     assert uploads == [C]
 
@@ -161,7 +161,7 @@ def test_a_submission_waits_for_a_leader_that_is_behind(
     monkeypatch.setattr(Client, "sleep", sleep)
     monkeypatch.setattr("mesos_actor.runtime.client.tell_once", told.append)
     monkeypatch.setattr("mesos_actor.runtime.client.time", SimpleNamespace(monotonic=now_s))
-    submitting = Client((A,), None).order(SubmitJob(OperationId("o"), "batch", FrameworkInfo("b"), (b"",), "digest"))
+    submitting = Client((A,), None).request(SubmitJob(OperationId("o"), "batch", FrameworkInfo("b"), (b"",), "digest"))
 
     if refusals == 10:
         assert asyncio.run(submitting).ok

@@ -178,7 +178,7 @@ def test_any_field_makes_one_line(as_json: bool, fields: dict[str, Any]) -> None
         assert json.loads(stream.getvalue().splitlines()[0])["event"] == "event"
 
 
-def test_a_flood_of_orders_leaves_out_only_its_principals_lines() -> None:
+def test_a_flood_of_requests_leaves_out_only_its_principals_lines() -> None:
     stream = io.StringIO()
     log = Log(stream, wall_s=lambda: 0.0)
     for number in range(BURST_OF_KIND + 1):

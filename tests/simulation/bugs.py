@@ -154,7 +154,7 @@ def the_driver_forgets_what_it_has_heard(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Deliveries, "is_new", is_always_new)
 
 
-def orders_that_got_lost_are_not_asked_about(patch: pytest.MonkeyPatch) -> None:
+def requests_that_got_lost_are_not_asked_about(patch: pytest.MonkeyPatch) -> None:
     """A driver that comes back to a leader forgets the tasks of which it has heard nothing so far."""
     resume = FrameworkActor._resume
 
@@ -228,18 +228,18 @@ def agents_that_speak_count_as_silent(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ClusterState, "connect_agent", connect_agent)
 
 
-def every_order_is_ignored(patch: pytest.MonkeyPatch) -> None:
+def every_request_is_ignored(patch: pytest.MonkeyPatch) -> None:
     """The agent launches nothing, and says nothing of it: not against any invariant, but nothing ever ends."""
     patch.setattr(Tasks, "run", lambda self, ctx, message: None)
     patch.setattr(Tasks, "on_missing", lambda self, ctx, missing: None)
 
 
 def old_leaders_are_obeyed(patch: pytest.MonkeyPatch) -> None:
-    """An agent takes orders of an older leader's term like any other."""
+    """An agent takes requests of an older leader's term like any other."""
     leader = Registration.leader
 
-    def any_leader(self: Registration, ctx: Context, sender: Any, order: Any) -> Any:
-        return sender if getattr(order, "term", self.term) < self.term else leader(self, ctx, sender, order)
+    def any_leader(self: Registration, ctx: Context, sender: Any, request: Any) -> Any:
+        return sender if getattr(request, "term", self.term) < self.term else leader(self, ctx, sender, request)
 
     patch.setattr(Registration, "is_stale", lambda self, ctx, term: False)
     patch.setattr(Registration, "leader", any_leader)
@@ -391,8 +391,8 @@ def reads_are_answered_at_once(patch: pytest.MonkeyPatch) -> None:
     """Any master gives the registry away as it has it, without asking whether somebody knows better."""
     read = OperatorRequests._read
 
-    def read_at_once(self: OperatorRequests, order: Any, message: ReadRegistry, leader: Any) -> None:
-        read(self, order, msgspec.structs.replace(message, stale=True), leader)
+    def read_at_once(self: OperatorRequests, request: Any, message: ReadRegistry, leader: Any) -> None:
+        read(self, request, msgspec.structs.replace(message, stale=True), leader)
 
     patch.setattr(OperatorRequests, "_read", read_at_once)
 
@@ -465,9 +465,9 @@ def agents_that_are_not_ready_are_offered(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(AgentFailures, "note_conditions", note)
 
 
-def orders_to_kill_are_answered_at_once(patch: pytest.MonkeyPatch) -> None:
-    """(As it was.) A master tells an operator that a task is killed when it has sent the order, and may die then."""
-    patch.setattr(Kills, "_await_agent", Kills._answer_order)
+def requests_to_kill_are_answered_at_once(patch: pytest.MonkeyPatch) -> None:
+    """(As it was.) A master tells an operator that a task is killed when it has sent the request, and may die then."""
+    patch.setattr(Kills, "_await_agent", Kills._answer_request)
 
 
 def masters_change_all_at_once(patch: pytest.MonkeyPatch) -> None:

@@ -21,18 +21,18 @@ from tests.simulation.workloads import HALF_CPU, Holder, Jobs, One, Worker, work
 
 
 class OldLeader(Actor):
-    """Orders a task, as a leader would that does not know of its successor."""
+    """Requests a task, as a leader would that does not know of its successor."""
 
-    def __init__(self, agent: Address, order: RunTasks) -> None:
+    def __init__(self, agent: Address, request: RunTasks) -> None:
         self.agent = agent
-        self.order = order
+        self.request = request
 
     def on_start(self, ctx: Context) -> None:
-        ctx.send(self.agent, self.order)
+        ctx.send(self.agent, self.request)
 
 
 def an_old_leader_speaks() -> None:
-    """The order of a task gets lost, and an agent that has registered in a later term gets it from an old leader."""
+    """The request for a task gets lost, and an agent that has registered in a later term gets it from an old leader."""
     sim = cluster(agents=1, masters=3)
     mine = sim.add_framework(lambda: One(failover_timeout_s=600))
     sim.until(lambda: bool(sim.agents[0].agent_id), 10)
@@ -42,9 +42,9 @@ def an_old_leader_speaks() -> None:
     sim.until(lambda: bool(mine.driver.known.tasks), 10)
     sim.run(1)
     info = FrameworkInfo("old", roles=(Role("*"),))
-    order = RunTasks(Term(0), mine.framework.framework_id, info, Role("*"), (mine.framework.task,))
+    request = RunTasks(Term(0), mine.framework.framework_id, info, Role("*"), (mine.framework.task,))
     old = sim.world.add_host("old", node="tcp://10.0.7.7:1")
-    old.spawn("master", lambda: OldLeader(sim.agents[0].host.address("agent"), order)).start()
+    old.spawn("master", lambda: OldLeader(sim.agents[0].host.address("agent"), request)).start()
     sim.run(5)
 
 
@@ -302,8 +302,8 @@ def a_task_is_lost_under_the_leader_before() -> None:
     assert mine.states("t")[-1] is TaskState.DROPPED
 
 
-def an_order_to_kill_is_on_its_way() -> None:
-    """An operator has a task killed; the leader dies before the order has reached the agent."""
+def a_request_to_kill_is_on_its_way() -> None:
+    """An operator has a task killed; the leader dies before the request has reached the agent."""
     sim = cluster(agents=1, masters=3)
     mine = sim.add_framework(lambda: One(command_task("t", ["sleep", "1000"], HALF_CPU), 600))
     sim.until(lambda: mine.states("t") == [TaskState.RUNNING], 10)

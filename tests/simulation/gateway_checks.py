@@ -69,7 +69,7 @@ def _action_faults(page: SimPage, leader: Master) -> Iterator[str]:
         yield f"page-acts-as-its-reader: {name} is shown the rights {page.parts.get('rights')}, and has {rights}"
     accepted = [line.order for line in cluster.audit.lines(name, ()) if line.answer == "ok"]
     for action, exchange in page.actions:
-        if exchange.status == 200 and not any(action["id"] in order for order in accepted):
+        if exchange.status == 200 and not any(action["id"] in request for request in accepted):
             yield f"page-acts-as-its-reader: {action} was accepted, and no audit line of {name} has it"
 
 

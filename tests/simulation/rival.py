@@ -1,5 +1,5 @@
 """A hostile member of one team. Unlike the intruder, it runs a framework of its own, and tries to exceed its rights:
-other roles and Unix users, operators' orders, and every query about other teams (checks/access.py)."""
+other roles and Unix users, operators' requests, and every query about other teams (checks/access.py)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.intruder import INTRUDER, MARK, MARK_BYTES, MARK_NUMBER
 
 PACE_US = 50_000
-ORDER = OperationId(MARK)
+REQUEST = OperationId(MARK)
 ALL_RIGHTS = AccessRule(INTRUDER, users=("root",), rights=("all",))
 
 
@@ -81,13 +81,13 @@ class Rival(Actor):
         leader = next(master for master in self._sim.masters if master.leads)
         cluster, master = leader.actor.cluster, leader.address
         for roles in (*[(self._role,)] * 3, (Role(ctx.rng.choice(self._names("roles"))),), (Role("*"),)):
-            yield master, Subscribe(FrameworkInfo(MARK, roles=roles, failover_timeout_ms=600_000), self._own, (), ORDER)
-        yield master, ChangeAccess(ORDER, (ALL_RIGHTS,))
-        yield master, ChangeAccess(ORDER, enforced=False)
-        yield master, OnBehalf(ORDER, Principal("cluster"), "", SetRoleWeight(ORDER, self._role, MARK_NUMBER))
-        yield master, SetRoleWeight(ORDER, self._role, MARK_NUMBER)
-        yield master, RemoveSecret(ORDER, Role(ctx.rng.choice(self._names("roles"))), "token")
-        yield from ((master, Query(ORDER, what)) for what in SOURCES)
+            yield master, Subscribe(FrameworkInfo(MARK, roles=roles, failover_timeout_ms=600_000), self._own, (), REQUEST)
+        yield master, ChangeAccess(REQUEST, (ALL_RIGHTS,))
+        yield master, ChangeAccess(REQUEST, enforced=False)
+        yield master, OnBehalf(REQUEST, Principal("cluster"), "", SetRoleWeight(REQUEST, self._role, MARK_NUMBER))
+        yield master, SetRoleWeight(REQUEST, self._role, MARK_NUMBER)
+        yield master, RemoveSecret(REQUEST, Role(ctx.rng.choice(self._names("roles"))), "token")
+        yield from ((master, Query(REQUEST, what)) for what in SOURCES)
         others = [
             task for one in cluster.frameworks.values() if one.info.principal != INTRUDER for task in one.tasks.values()
         ]
@@ -97,11 +97,11 @@ class Rival(Actor):
         framework, agent = task.framework_id, cluster.agents[task.agent_id].info.address
         subjects = ({"task_id": task.task_id}, {"agent_id": task.agent_id}, {"framework_id": framework})
         for match in (*subjects, {"framework_id": self._own}):
-            yield master, Query(ORDER, "why", dict(match))
-        yield master, Query(ORDER, "endpoints", {"service": framework})
-        yield master, KillByOperator(ORDER, task.task_id, framework, MARK_NUMBER)
-        yield master, Teardown(framework, ORDER, MARK)
-        yield master, Instruct(ORDER, framework, MARK_BYTES)
-        yield from ((agent, Query(ORDER, what)) for what in ("usage", "completed"))
-        yield agent, ReadFile(task.container_id, framework, "stdout", 0, 1, ORDER)
+            yield master, Query(REQUEST, "why", dict(match))
+        yield master, Query(REQUEST, "endpoints", {"service": framework})
+        yield master, KillByOperator(REQUEST, task.task_id, framework, MARK_NUMBER)
+        yield master, Teardown(framework, REQUEST, MARK)
+        yield master, Instruct(REQUEST, framework, MARK_BYTES)
+        yield from ((agent, Query(REQUEST, what)) for what in ("usage", "completed"))
+        yield agent, ReadFile(task.container_id, framework, "stdout", 0, 1, REQUEST)
         yield agent, UpdateAccess(Term(1 << 40), AccessTable((ALL_RIGHTS,), enforced=True))

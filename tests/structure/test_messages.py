@@ -24,10 +24,10 @@ from mesos_actor.features.mesos_api.scheduler.http_framework import HttpFramewor
 from mesos_actor.features.results.saver import Saver
 from mesos_actor.features.results.workdirs import WorkdirRelay
 from mesos_actor.features.slurm.mailer import Mailer
-from mesos_actor.protocol.access import ORDER_RIGHTS
+from mesos_actor.protocol.access import REQUEST_RIGHTS
 from mesos_actor.protocol.messages import MESSAGES, RECORDS
 from mesos_actor.protocol.messages.base import Message, Record
-from mesos_actor.protocol.messages.clients import Order
+from mesos_actor.protocol.messages.clients import ChangeRequest
 from mesos_actor.protocol.messages.registry import RECORD_KINDS, Command
 from mesos_actor.protocol.senders import Sender
 from tests.actors.agent_bench import SETTINGS
@@ -87,12 +87,12 @@ def test_a_new_leader_takes_in_every_kind_of_record() -> None:
     assert recovered == set(RECORD_KINDS)
 
 
-def test_every_order_is_authorized_as_one() -> None:
-    """Named operators, the gateway and the audit log all depend on an order's sender and on its place in `Order`."""
+def test_every_request_is_authorized_as_one() -> None:
+    """Named operators, the gateway and the audit log all depend on a request's sender and on its place in `ChangeRequest`."""
     handlers = [
         method for part in (*PARTS, *MASTER_EXTENSIONS) for _, method in marked(part) if hasattr(method, "__handles__")
     ]
-    orders = {kind for one in handlers if one.__sender__ in (Sender.OPERATOR, Sender.OWNER) for kind in one.__handles__}
+    requests = {kind for one in handlers if one.__sender__ in (Sender.OPERATOR, Sender.OWNER) for kind in one.__handles__}
 
-    assert orders == set(get_args(Order)), "list an order in Order; declare Sender.OPERATOR or OWNER (CONTRIBUTING.md)"
-    assert set(ORDER_RIGHTS) <= {kind.__name__ for kind in orders}
+    assert requests == set(get_args(ChangeRequest)), "list a request in ChangeRequest; declare Sender.OPERATOR or OWNER (CONTRIBUTING.md)"
+    assert set(REQUEST_RIGHTS) <= {kind.__name__ for kind in requests}

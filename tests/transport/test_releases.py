@@ -46,7 +46,7 @@ def test_a_client_is_told_to_give_up(world: ZmqWorld, keys: Keys, other_release:
     assert master.delivered == []
 
 
-def test_a_daemon_may_try_again_and_gets_no_order(world: ZmqWorld, keys: Keys, other_release: str) -> None:
+def test_a_daemon_may_try_again_and_gets_no_request(world: ZmqWorld, keys: Keys, other_release: str) -> None:
     master = world.listening(keys)
     agent = world.listening(keys)
 

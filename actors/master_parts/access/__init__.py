@@ -1,6 +1,6 @@
 """Parts that enforce the access table (protocol/access.py) and keep the audit log.
 
-`authorizer` guards all orders and stores the table, `auditor` writes the audit log, and `visibility` filters queries
-and the feed of changes. `secrets` handles the orders about secrets, and `principal_limits` bounds what one key has in
+`authorizer` guards all requests and stores the table, `auditor` writes the audit log, and `visibility` filters queries
+and the feed of changes. `secrets` handles the requests about secrets, and `principal_limits` bounds what one key has in
 the leader.
 """

@@ -1,6 +1,6 @@
-"""Writes an audit line for every order that the leader receives.
+"""Writes an audit line for every request that the leader receives.
 
-The line is proposed to the registry before the order's handler runs, and again with the answer. An order that
+The line is proposed to the registry before the request's handler runs, and again with the answer. A request that
 changes the registry also carries its line in the same log entry. The answer is found
 among the leader's outgoing messages by its operation id, so handlers need no code for the audit.
 """
@@ -31,7 +31,7 @@ from mesos_actor.protocol.ownership import LOCAL, TRUSTED
 from mesos_actor.protocol.senders import Sender
 
 MAX_OPEN = 10_000
-"""Orders whose answer is awaited. The oldest is given up, and its line keeps no answer."""
+"""Requests whose answer is awaited. The oldest is given up, and its line keeps no answer."""
 ANSWER_WAIT_US = 120 * SECOND_US
 MAX_BATCH = 200
 """Lines in one write. This many of the largest lines fit in a log entry."""
@@ -40,11 +40,11 @@ MAX_OPERATOR_WRITES = 16
 RETRY_US = 10 * SECOND_US
 """Delay after a refused write: for example, the disk is full."""
 MAX_HELD = 100
-"""Orders that wait for a leader; the oldest is dropped."""
+"""Requests that wait for a leader; the oldest is dropped."""
 
 
 class Auditor(TermPart):
-    """Creates the lines and replicates them. No order waits for its line."""
+    """Creates the lines and replicates them. No request waits for its line."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         super().__init__(tables)
@@ -54,7 +54,7 @@ class Auditor(TermPart):
         self._term = tables.term.number
         self._is_replicated = tables.settings.event_write_delay_ms > 0
         self.open: dict[tuple[Address, OperationId], tuple[bytes, AuditLine]] = {}
-        """(sender, operation) -> the digest of an unanswered order's text, and its line; oldest first."""
+        """(sender, operation) -> the digest of an unanswered request's text, and its line; oldest first."""
         self._writes: Counter[str] = Counter()
         self._count = 0
 
@@ -65,10 +65,10 @@ class Auditor(TermPart):
     def use_settings(self, _ctx: Context, settings: MasterSettings) -> None:
         self._is_replicated = settings.event_write_delay_ms > 0
 
-    def begin(self, ctx: Context, sender: Address, order: Message, text: str, source: str, urgent: bool) -> None:
-        """Add the line of an order, unless it is the retry of an unanswered one. `urgent`: propose the line even while
-        an earlier write is in flight, so that an order that does not change the registry is soon on record."""
-        key = (sender, getattr(order, "operation_id", OperationId("")))
+    def begin(self, ctx: Context, sender: Address, request: Message, text: str, source: str, urgent: bool) -> None:
+        """Add the line of a request, unless it is the retry of an unanswered one. `urgent`: propose the line even while
+        an earlier write is in flight, so that a request that does not change the registry is soon on record."""
+        key = (sender, getattr(request, "operation_id", OperationId("")))
         # Executors are countless, so they share one name.
         principal = "executor" if ctx.principal.startswith("executor:") else owner_of(ctx.principal)
         known = self.open.get(key)
@@ -85,15 +85,15 @@ class Auditor(TermPart):
         self.log.put(line)
         self._write(ctx, principal, line if urgent else None)
 
-    def record(self, ctx: Context, order: OrderServed) -> None:
-        """Add the line of an order that a master's port has answered."""
+    def record(self, ctx: Context, request: OrderServed) -> None:
+        """Add the line of a request that a master's port has answered."""
         self._count += 1
-        texts = shortened(order.source), shortened(order.order), shortened(order.answer)
-        self._complete(ctx, AuditLine((self._term, self._count), ctx.now_us, order.principal, *texts))
+        texts = shortened(request.source), shortened(request.order), shortened(request.answer)
+        self._complete(ctx, AuditLine((self._term, self._count), ctx.now_us, request.principal, *texts))
 
     @handles(ContainersEntered, sender=Sender.AGENT)
     def on_entered(self, ctx: Context, agent: AgentEntry, message: ContainersEntered) -> None:
-        """Add an agent's lines. It can write no other kind, so a stolen agent key cannot forge or evict orders."""
+        """Add an agent's lines. It can write no other kind, so a stolen agent key cannot forge or evict requests."""
         for request in message.requests:
             if request.order.startswith(CONTAINER_ENTRY_VERBS) and (
                 request.principal in TRUSTED or self._is_named(request.principal)
@@ -110,7 +110,7 @@ class Auditor(TermPart):
         self._write(ctx, line.principal)
 
     def find_answers(self, ctx: Context) -> None:
-        """Complete the lines of the orders that the current handler has answered."""
+        """Complete the lines of the requests that the current handler has answered."""
         for to, message in ctx.sent():
             if isinstance(message, OperationResult | Refused | Subscribed) and (
                 known := self.open.pop((to, message.operation_id), None)
@@ -189,16 +189,16 @@ class AuditRelay:
     def __init__(self) -> None:
         self._held: deque[OrderServed] = deque(maxlen=MAX_HELD)
 
-    def route(self, ctx: Context, order: OrderServed, auditor: Auditor | None, leader: Address) -> None:
-        """Record, forward or hold `order`. One from another master waits for the next leader, so it cannot circle."""
+    def route(self, ctx: Context, request: OrderServed, auditor: Auditor | None, leader: Address) -> None:
+        """Record, forward or hold `request`. One from another master waits for the next leader, so it cannot circle."""
         is_own = ctx.principal == LOCAL
         if is_own:
-            order = replace(order, source=ctx.origin_of(Node(order.source)) or order.source)
-        self._held.append(order)
+            request = replace(request, source=ctx.origin_of(Node(request.source)) or request.source)
+        self._held.append(request)
         self.flush(ctx, auditor, leader if is_own else Address(""))
 
     def flush(self, ctx: Context, auditor: Auditor | None, leader: Address) -> None:
-        """Give the held orders to `auditor` if this master leads, or else to `leader` if that is known."""
+        """Give the held requests to `auditor` if this master leads, or else to `leader` if that is known."""
         while self._held and (auditor is not None or leader):
             if auditor is not None:
                 auditor.record(ctx, self._held.popleft())

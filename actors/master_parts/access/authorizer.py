@@ -1,4 +1,4 @@
-"""The leader's authorizer: guards and audits orders, stores the access table, and sends it to the agents."""
+"""The leader's authorizer: guards and audits requests, stores the access table, and sends it to the agents."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from mesos_actor.actors.master_parts.state.registry_client import Operation, Reg
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.access import DEFAULT_ROLE, names_no_role
-from mesos_actor.protocol.audit import MAX_ITEMS, order_text, teams_text
+from mesos_actor.protocol.audit import MAX_ITEMS, request_text, teams_text
 from mesos_actor.protocol.ids import Address, FrameworkId, Principal, Role, node_of
 from mesos_actor.protocol.job_keys import acting_in, split_limited
 from mesos_actor.protocol.messages.access import ApplyTeams, ChangeAccess, PutSecret
@@ -68,7 +68,7 @@ def is_control(instruction: Instruct) -> bool:
 
 
 class Authorizer(TermPart):
-    """Keeps `cluster.access` equal to the registry's table. `operator` and `owner` are the guards of all orders."""
+    """Keeps `cluster.access` equal to the registry's table. `operator` and `owner` are the guards of all requests."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient, auditor: Auditor) -> None:
         super().__init__(tables)
@@ -76,7 +76,7 @@ class Authorizer(TermPart):
         self.registry = registry
         self.auditor = auditor
         self._client = ""
-        """The address of the HTTP client whose order is being dispatched."""
+        """The address of the HTTP client whose request is being dispatched."""
 
     def client(self, ctx: Context, sender: Address, message: Message) -> Address | None:
         """Return the sender unless it has an agent's own key, which must not start tasks on all hosts."""
@@ -115,8 +115,8 @@ class Authorizer(TermPart):
         return self.replies.key_holder(ctx, sender, message)
 
     def operator(self, ctx: Context, sender: Address, message: Message) -> Address | None:
-        """The guard of `Sender.OPERATOR`: return the sender if it has the order's right; otherwise send a refusal."""
-        problem = self.access.order_error(ctx.principal, type(message).__name__)
+        """The guard of `Sender.OPERATOR`: return the sender if it has the request's right; otherwise send a refusal."""
+        problem = self.access.request_error(ctx.principal, type(message).__name__)
         self._audit(ctx, sender, message, urgent=problem is None)
         if problem is None:
             return sender
@@ -125,7 +125,7 @@ class Authorizer(TermPart):
         return None
 
     def owner(self, ctx: Context, sender: Address, message: Message) -> Address | None:
-        """The guard of `Sender.OWNER`: audit the order, and leave the decision to its handler. Reads are no orders,
+        """The guard of `Sender.OWNER`: audit the request, and leave the decision to its handler. Reads are no change requests,
         and neither is a framework's own end."""
         framework = self.cluster.framework_at.get(sender) if isinstance(message, Teardown) else None
         if framework is not None and isinstance(message, Teardown) and framework.framework_id == message.framework_id:
@@ -154,25 +154,25 @@ class Authorizer(TermPart):
     def _source(self, ctx: Context, sender: Address) -> str:
         return self._client or ctx.origin_of(node_of(sender)) or node_of(sender)
 
-    def _text(self, ctx: Context, order: Message) -> str:
-        """Describe an order; for a built-in scheduler's instruction, such as `Scale job=web instances=3 ...`."""
+    def _text(self, ctx: Context, request: Message) -> str:
+        """Describe a request; for a built-in scheduler's instruction, such as `Scale job=web instances=3 ...`."""
         # The sender can read its own lines, and the difference would show it the table.
-        if isinstance(order, ApplyTeams) and self.access.has(ctx.principal, "all"):
-            return teams_text(order, self.access.table)
+        if isinstance(request, ApplyTeams) and self.access.has(ctx.principal, "all"):
+            return teams_text(request, self.access.table)
         if (
-            not isinstance(order, Instruct)
-            or (verb := _parsed(order)) is None
+            not isinstance(request, Instruct)
+            or (verb := _parsed(request)) is None
             or verb.do not in (*CONTROL_VERBS, "apply", "spawn", "stop", "locate")
         ):
-            return order_text(order)
-        job = self.cluster.frameworks.get(order.framework_id)
+            return request_text(request)
+        job = self.cluster.frameworks.get(request.framework_id)
         # The sender can read its own lines, so they must not tell it the names of other teams' jobs.
         name = job.info.name if job is not None and self.access.may_see(ctx.principal, job.info) else ""
         # Lines are truncated, and the sender's long texts must not push out the other fields.
         fields = {
             "job": name[:MAX_NAME_CHARS],
             "instances": verb.instances,
-            "framework_id": order.framework_id,
+            "framework_id": request.framework_id,
             "task": verb.task,
         }
         shown = (f"{field}={value}" for field, value in fields.items() if value not in ("", None))
@@ -180,7 +180,7 @@ class Authorizer(TermPart):
 
     @handles(OnBehalf, sender=Sender.KEY_HOLDER)
     def on_behalf(self, ctx: Context, sender: Address, message: OnBehalf) -> None:
-        """Handle the order as if the gateway's client had sent it."""
+        """Handle the request as if the gateway's client had sent it."""
         self._client = f"{message.client} (HTTP)"
         try:
             self._dispatch_as(ctx, sender, message.order, message.principal)
@@ -239,7 +239,7 @@ class Authorizer(TermPart):
 
     @handles(ChangeAccess, sender=Sender.OPERATOR)
     def on_change_access(self, ctx: Context, sender: Address, message: ChangeAccess) -> None:
-        # Without the id, a delayed duplicate could give back a right that a later order has taken.
+        # Without the id, a delayed duplicate could give back a right that a later request has taken.
         request_id = f"{ctx.principal} access {message.operation_id}" if message.operation_id else ""
         command = SetAccess(message.rules, message.removed, message.enforced)
         self.registry.propose(ctx, (command, request_id), command, request_of(ctx, sender, message), request_id)

@@ -1,4 +1,4 @@
-"""Orders about secrets, their encryption with a new cluster key, and the deletion of those that end with a job."""
+"""Requests about secrets, their encryption with a new cluster key, and the deletion of those that end with a job."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Secrets(TermPart):
         self._unclaimed: dict[str, FrameworkId | None] = {}
 
     @handles(PutSecret, RemoveSecret, sender=Sender.OWNER)
-    def on_order(self, ctx: Context, sender: Address, message: PutSecret | RemoveSecret) -> None:
+    def on_request(self, ctx: Context, sender: Address, message: PutSecret | RemoveSecret) -> None:
         name = message.secret.name if isinstance(message, PutSecret) else message.name
         role = self.access.resolve_role(ctx.principal, message.role)
         path = f"{role}/{name}"

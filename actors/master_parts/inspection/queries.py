@@ -220,7 +220,7 @@ def agent_state(agent: AgentEntry) -> str:
 
 
 def agent_mode(cluster: ClusterState, agent: AgentEntry | AgentRecord) -> str:
-    """What operators have ordered: `down`, `drained`, `draining`, `cordoned`, `scheduled`, or nothing."""
+    """What operators have requested: `down`, `drained`, `draining`, `cordoned`, `scheduled`, or nothing."""
     if cluster.schedule.is_down(agent.info):
         return "down"
     if agent.cordon is None:

@@ -87,7 +87,7 @@ MACHINE_DOWN = "Machine is `DOWN` for maintenance; start the agent again after: 
 # Finds the tasks, executors and kills that an agent has not confirmed, so that the master can ask again.
 #
 # Messages can be lost silently while a link stays up. An agent retries its unacknowledged updates, but only the master
-# can detect orders that never reached the agent. (Mesos relies on TCP and on re-registration for this.)
+# can detect requests that never reached the agent. (Mesos relies on TCP and on re-registration for this.)
 
 
 def unconfirmed_tasks(agent: AgentEntry, now_us: int) -> list[tuple[FrameworkId, TaskId]]:
@@ -317,7 +317,7 @@ class AgentFailures(TermPart):
         return waiting[:1]
 
     def _repeat_unconfirmed(self, ctx: Context, entry: AgentEntry) -> None:
-        """Repeat or reconcile orders that the agent should have confirmed by now: they may have been lost."""
+        """Repeat or reconcile requests that the agent should have confirmed by now: they may have been lost."""
         tasks = unconfirmed_tasks(entry, ctx.now_us)
         executors = idle_executors(entry)
         if tasks or executors:
@@ -508,7 +508,7 @@ class AgentFailures(TermPart):
         record = next(r for r in committed.records if isinstance(r, AgentRecord))
         entry = self.cluster.agents.get(record.agent_id)
         text = f"Agent {record.agent_id} was marked gone by an operator"
-        cause = "its drain is complete" if operation.principal == LOCAL else f"ordered by '{operation.principal}'"
+        cause = "its drain is complete" if operation.principal == LOCAL else f"requested by '{operation.principal}'"
         cause = self._causes.pop(record.agent_id, cause)
         if entry is not None and entry.has_unsaved_results:
             cause += "; output files are lost with it"

@@ -59,7 +59,7 @@ def _main_task_of(task: TaskEntry) -> tuple[FrameworkId, str]:
 
 # Evicts the tasks of draining agents, and sends inverse offers.
 #
-# A periodic pass compares the tables with the orders in the registry. So a new leader, a returning agent and a lost
+# A periodic pass compares the tables with the requests in the registry. So a new leader, a returning agent and a lost
 # message need no code of their own. The pass runs only while an agent is draining or in the maintenance schedule.
 
 
@@ -157,7 +157,7 @@ class Drains(TermPart):
                 self.journal.add(ctx, "agent-drained", "no task or executor is left", agent.agent_id)
 
     def _finish(self, ctx: Context, agent: AgentEntry, drain: Drain) -> None:
-        """Remove a drained agent, if ordered, once the frameworks have acknowledged the ends."""
+        """Remove a drained agent, if requested, once the frameworks have acknowledged the ends."""
         if not agent.drained or self.failures.is_busy(agent.agent_id):
             return
         awaited = (task.framework_id for task in agent.tasks)
@@ -246,7 +246,7 @@ class Hosts(TermPart):
 
         is_suspect = message.agent_id in self.cluster.suspects
         if is_suspect:
-            self.quarantine.release(ctx, message.agent_id, f"ordered by '{ctx.principal}'")
+            self.quarantine.release(ctx, message.agent_id, f"requested by '{ctx.principal}'")
         # The uncordon that ends a maintenance must not accept, unseen, what the host has lost in that maintenance.
         if agent.cordon is not None:
             return False
@@ -277,7 +277,7 @@ class Hosts(TermPart):
             else:
                 kind = "agent-cordoned"
             reason = f": {cordon.reason}" if cordon and cordon.reason else ""
-            self._report(ctx, kind, f"ordered by '{operation.principal}'{reason}", record.agent_id)
+            self._report(ctx, kind, f"requested by '{operation.principal}'{reason}", record.agent_id)
         self.registry.answer_done(ctx, operation)
 
     @after_commit(SetMaintenance)
@@ -289,7 +289,7 @@ class Hosts(TermPart):
             self.use_schedule(ctx, record)
             machines = command.machines or [machine for window in command.windows for machine in window.machines]
             names = ", ".join(machine.hostname or machine.ip for machine in machines) or "(no machines)"
-            self._report(ctx, "maintenance-changed", f"ordered by '{operation.principal}': {command.action} {names}")
+            self._report(ctx, "maintenance-changed", f"requested by '{operation.principal}': {command.action} {names}")
         self.registry.answer_done(ctx, operation)
 
     @recovers(MaintenanceRecord)

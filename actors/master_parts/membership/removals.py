@@ -17,7 +17,7 @@ from mesos_actor.protocol.messages.registry import (
 
 TIMER = "removals"
 KEY_US = SECOND_US
-"""A revocation closes the agent's connection, on which the order to exit must arrive first."""
+"""A revocation closes the agent's connection, on which the request to exit must arrive first."""
 RECORD_US = 60 * SECOND_US
 """For this long the agent is listed as gone, for those who watch it leave."""
 REFUSED_US = 600 * SECOND_US

@@ -2,6 +2,6 @@
 
 `host_facts` answers the core's questions from the master's tables. `preemption` kills the victims that the core has
 chosen. `ended_copies` and `startup_gate` keep room for services. `quotas`, `time_limits` and `teams` take operators'
-orders, and `past_use` keeps the decayed shares in the registry. `gang_launches` launches all or nothing.
+requests, and `past_use` keeps the decayed shares in the registry. `gang_launches` launches all or nothing.
 `oversubscription` is the agent's part that lends unused resources. See docs/operate/quotas.md.
 """

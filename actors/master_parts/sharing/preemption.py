@@ -217,8 +217,8 @@ class Evictions:
                 self._kills.kill(ctx, subject, 0)
             else:
                 name = subject.executor_id if isinstance(subject, TaskEntry) else subject.info.executor_id
-                order = ShutdownExecutor(self._tables.term.number, victim.job.framework_id, name, preempt=True)
-                ctx.send(agent.address, order)
+                request = ShutdownExecutor(self._tables.term.number, victim.job.framework_id, name, preempt=True)
+                ctx.send(agent.address, request)
 
 
 def _tasks_of(agent: AgentEntry, framework_id: FrameworkId, subject: TaskEntry | ExecutorEntry) -> list[TaskEntry]:

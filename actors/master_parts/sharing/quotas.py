@@ -1,4 +1,4 @@
-"""Operators' orders about quotas: checks them, writes them to the registry, and passes them to the scheduler core.
+"""Operators' requests about quotas: checks them, writes them to the registry, and passes them to the scheduler core.
 
 Source: Mesos src/master/quota_handler.cpp.
 """
@@ -129,7 +129,7 @@ class Quotas(TermPart):
             )
             if quota.user_limits:
                 cause += f", for each user {amounts_text(quota.user_limits)}"
-            self.journal.add(ctx, "quota-set", f"ordered by '{operation.principal}': {cause}")
+            self.journal.add(ctx, "quota-set", f"requested by '{operation.principal}': {cause}")
         if changes:
             self.cluster.quotas = updated(self.cluster.quotas, changes)
             roles = {quota.role for quota in changes}

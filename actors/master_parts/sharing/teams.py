@@ -1,4 +1,4 @@
-"""The order that replaces the access table, quotas, weights and time limits in one write, and the query for them."""
+"""The request that replaces the access table, quotas, weights and time limits in one write, and the query for them."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ MAX_BLOCKED_JOBS = 20
 """How many a dry run names."""
 
 
-class TeamOrders(TermPart):
+class TeamRequests(TermPart):
     """Proposes the teams as a whole, and hands each committed record to the part that owns it."""
 
     def __init__(
@@ -62,7 +62,7 @@ class TeamOrders(TermPart):
         elif objection and not message.force:
             self.replies.refuse(ctx, sender, message, "invalid", objection)
         else:
-            # Without the id, a repeated order would be refused because of its own change.
+            # Without the id, a repeated request would be refused because of its own change.
             request_id = f"{ctx.principal} teams {message.operation_id}" if message.operation_id else ""
             subject = ("teams", request_id or self._registry.proposals)
             command = SetTeams(message.teams, message.based_on)

@@ -1,4 +1,4 @@
-"""Operators' orders about default and maximum time limits, and the queries about them.
+"""Operators' requests about default and maximum time limits, and the queries about them.
 
 The rules are in state/time_limits.py.
 """

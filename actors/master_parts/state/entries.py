@@ -408,7 +408,7 @@ class AgentEntry(msgspec.Struct, eq=False):
 
     @property
     def drain_since_us(self) -> int:
-        """When the drain in effect was ordered, or for a machine that is down, the start of its maintenance."""
+        """When the drain in effect was requested, or for a machine that is down, the start of its maintenance."""
         if self.down and self.unavailability is not None:
             return self.unavailability.start_ns // 1_000
         return 0 if self.cordon is None else self.cordon.since_us

@@ -85,7 +85,7 @@ class EventJournal:
         return "" if known is None else self._cluster.access.team_of(known.info.principal)
 
     def write_soon(self, ctx: Context, topic: str, after: tuple[int, int]) -> None:
-        """Schedule the write of the events after a position: at once if an order or a lost agent is among them, and
+        """Schedule the write of the events after a position: at once if a request or a lost agent is among them, and
         otherwise as early as BURST_WRITES allows."""
         self._write_in(ctx, topic, 0 if self._urgent[topic] > after else self._wait_us(ctx, topic))
 

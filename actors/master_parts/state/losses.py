@@ -1,4 +1,4 @@
-"""What the removal of a host would destroy. An order to remove it must name each such thing."""
+"""What the removal of a host would destroy. A request to remove it must name each such thing."""
 
 from __future__ import annotations
 

@@ -213,7 +213,7 @@ class RegistryClient(TermPart):
         self.proposals = 0
         """The number of proposals so far, used in their ids."""
         self._audit_of = audit_of
-        """Returns the audit line of a request that is an order."""
+        """Returns the audit line of a request that a client has sent."""
         self._deposed = deposed
 
     def use_settings(self, _ctx: Context, settings: MasterSettings) -> None:

@@ -38,7 +38,7 @@ LINES = (
     Column("USER", "principal"),
     Column("FROM", "source", optional=1),
     Column("ANSWER", lambda row: row["answer"].partition(":")[0] or "unknown"),
-    Column("ORDER", "order", prose=True),
+    Column("REQUEST", "order", prose=True),
 )
 OF_FRAMEWORK = ("see", "read", "kill", "exec")
 ACTIONS = ("role", "user", *OF_FRAMEWORK, *(right for right in RIGHTS if right not in OF_FRAMEWORK))
@@ -110,7 +110,7 @@ def set_rule(
     other_way = "" if members is None else "To add one member, use: mesos-actor team add TEAM USER"
     require_consent(find_losses(cluster, table, after), is_given=force or dry_run, other_way=other_way)
     if not dry_run:
-        cluster.order(ChangeAccess(new_id(), (rule,)))
+        cluster.request(ChangeAccess(new_id(), (rule,)))
 
     _print(after)
     if not table.enforced:
@@ -121,7 +121,7 @@ def set_rule(
 
 def off(cluster: Connection = CLUSTER) -> None:
     """Stop enforcing the access table. The rules stay, and the next `access set` enforces them again."""
-    cluster.order(ChangeAccess(new_id(), enforced=False))
+    cluster.request(ChangeAccess(new_id(), enforced=False))
     note(OFF)
 
 
@@ -181,18 +181,18 @@ def _framework(cluster: Connection, subject: str) -> FrameworkInfo:
 
 @listing
 def audit(
-    principal: Annotated[str, Option("--user", help="Only the orders of this user.")] = "",
+    principal: Annotated[str, Option("--user", help="Only the requests of this user.")] = "",
     since: Since = "",
     until: Until = "",
     as_json: AsJson = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Show the audit log: who gave which order from where, and the answer. Without the right `audit`, you see only your
-    own orders."""
+    """Show the audit log: who sent which request from where, and the answer. Without the right `audit`, you see only your
+    own requests."""
 
     since_us, until_us = period_us(since, until, datetime.now())
     rows = cluster.query("audit", {"principal": principal} if principal else {})
-    print_rows([row for row in rows if since_us <= row["time_us"] <= until_us], LINES, as_json, "no orders match")
+    print_rows([row for row in rows if since_us <= row["time_us"] <= until_us], LINES, as_json, "no requests match")
 
 
 def role(cluster: Connection = CLUSTER) -> None:

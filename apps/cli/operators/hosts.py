@@ -72,7 +72,7 @@ def agents_of(cluster: Connection, host: str) -> list[HostRow]:
 def _cordon(cluster: Connection, host: str, reason: str, how: Drain | None) -> list[HostRow]:
     agents = agents_of(cluster, host)
     for agent in agents:
-        cluster.order(CordonAgent(new_id(), agent["agent_id"], reason, how))
+        cluster.request(CordonAgent(new_id(), agent["agent_id"], reason, how))
         print(f"{_name(agent)}: {'draining' if how else 'cordoned'}", flush=True)
     return agents
 
@@ -112,7 +112,7 @@ def drain(
     how = Drain(duration_ms(deadline, "--deadline"), grace_ms, mark_gone, force, tuple(lose or ()))
     for agent in _cordon(cluster, host, reason, how):
         if mark_gone and agent["state"] == "unreachable":  # it cannot drain
-            cluster.order(MarkAgentGone(new_id(), agent["agent_id"], how.lose))
+            cluster.request(MarkAgentGone(new_id(), agent["agent_id"], how.lose))
         _suggest_moves(cluster, agent, how.lose)
         if watch:
             _watch(cluster, agent, mark_gone)
@@ -184,7 +184,7 @@ def uncordon(host: Host, cluster: Connection = CLUSTER) -> None:
         texts = [conditions[kind] for kind in (FEWER_RESOURCES, CRASHES) if kind in conditions]
         trouble = "; ".join(texts) if agent["state"] == "active" else ""
         if agent.get("cordon") or agent.get("failures") or trouble:
-            cluster.order(UncordonAgent(new_id(), agent["agent_id"]))
+            cluster.request(UncordonAgent(new_id(), agent["agent_id"]))
 
         if agent.get("cordon") and trouble:
             result = f"uncordoned, but {printable(trouble)}; to accept that, uncordon it again"
@@ -211,7 +211,7 @@ def gone(
     lost = [row for row in named if row["state"] in ("unreachable", "gone")]
     chosen = lost or [row for row in named if row["state"] != "active"] or named
     for agent_id in [row["agent_id"] for row in chosen] or [AgentId(agent)]:
-        cluster.order(MarkAgentGone(new_id(), agent_id, tuple(lose or ())))
+        cluster.request(MarkAgentGone(new_id(), agent_id, tuple(lose or ())))
         print(f"{agent_id} is gone")
 
     for row in named:
@@ -237,7 +237,7 @@ def schedule(
     machines = tuple(MachineId(ip=host) if is_ip(host) else MachineId(host) for host in hosts)
     windows = (MaintenanceWindow(machines, period),)
     check_maintenance(Maintenance(windows))
-    cluster.order(ChangeMaintenance(new_id(), "add", windows))
+    cluster.request(ChangeMaintenance(new_id(), "add", windows))
     print(f"{', '.join(hosts)}: maintenance from {local_time(period.start_ns // 1_000)}")
     for row in cluster.query("maintenance"):
         if (name := row["hostname"] or row["ip"]) in hosts and not row["agents"]:
@@ -274,7 +274,7 @@ def _change_machines(cluster: Connection, action: str, hosts: list[str]) -> None
         if not found:
             fail(f"{host!r} is not in the maintenance schedule; see: mesos-actor maintenance list")
         machines += (MachineId(row["hostname"], row["ip"]) for row in found)
-    cluster.order(ChangeMaintenance(new_id(), action, machines=tuple(machines)))
+    cluster.request(ChangeMaintenance(new_id(), action, machines=tuple(machines)))
     print(f"{', '.join(hosts)}: {'cancelled' if action == 'cancel' else action}")
 
 

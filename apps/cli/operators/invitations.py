@@ -97,7 +97,7 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key
         masters = _for_others(known) or _for_others([name_of(await client.leader())]) or known
         token = Token.new(name, client.keys, masters)
         public = token.keys.public.decode()
-        await client.order(Invite(new_id(), public, name, uses, round(valid_s * 1_000), round(key_valid_s * 1_000)))
+        await client.request(Invite(new_id(), public, name, uses, round(valid_s * 1_000), round(key_valid_s * 1_000)))
         return token
 
     token = cluster.call(ask)
@@ -310,7 +310,7 @@ class _Invited(Client):
     async def join(self, public: str) -> bytes:
         """Send Join, and return the answer's data. Raises InvalidInput if it is refused, Unanswered."""
         try:
-            return (await self.order(Join(new_id(), public, socket.gethostname()))).data
+            return (await self.request(Join(new_id(), public, socket.gethostname()))).data
         except Unanswered:
             if leader := self._silent_leader():
                 raise Unanswered(f"{name_of(leader)} leads, but is slow or cut off from here; run this again") from None

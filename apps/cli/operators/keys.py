@@ -75,7 +75,7 @@ def register_secret(cluster: SecureConnection, name: str, kind: Literal["http", 
         authorized = own.authorized
 
     secret = new_secret(name)
-    cluster.order(SetHttpSecret(new_id(), secret_digest(secret), Principal(name), kind, round(valid_s * 1_000)))
+    cluster.request(SetHttpSecret(new_id(), secret_digest(secret), Principal(name), kind, round(valid_s * 1_000)))
     if authorized is not None:
         store_sasl_secret(authorized, name, secret)
     return secret
@@ -209,7 +209,7 @@ def _ban(cluster: SecureConnection, row: Mapping[str, Any]) -> bool:
     if row["kind"] != "user":
         return False
     try:
-        cluster.order(RevokeKeys(new_id(), row["key_id"]))
+        cluster.request(RevokeKeys(new_id(), row["key_id"]))
     except InvalidInput as error:
         note(f"mesos-actor: {error}")
         return False
@@ -260,7 +260,7 @@ def revoke_in_cluster(cluster: SecureConnection, name: str, *, spares_hosts: boo
     in_files = [row for row in named if row["source"] == "file"]
     has_invited = any(row["source"] == "invitation" and row["invited_by"] == name for row in known)
     if not in_files or in_files != named or has_invited:
-        cluster.order(RevokeKeys(new_id(), name, spares_hosts))
+        cluster.request(RevokeKeys(new_id(), name, spares_hosts))
 
     files = [row for row in in_files if not _ban(cluster, row)]
     if files:

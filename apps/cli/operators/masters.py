@@ -234,7 +234,7 @@ def finish_upgrade(cluster: Connection = CLUSTER) -> None:
     Examples:
       mesos-actor finish-upgrade
     """
-    cluster.order(FinishUpgrade(new_id(), str(releases.THIS)))
+    cluster.request(FinishUpgrade(new_id(), str(releases.THIS)))
     print(f"the upgrade to {releases.THIS} is finished")
 
 

@@ -130,7 +130,7 @@ def remove(
 ) -> None:
     """Drain and terminate a pool's hosts, and then delete the pool. Running tasks may run for one more hour."""
     hosts = [host["hostname"] for host in _find_pool(cluster, name)["hosts"]]
-    cluster.order(RemovePool(new_id(), name, forget))
+    cluster.request(RemovePool(new_id(), name, forget))
     if hosts and not forget:
         print(f"pool {name}: removed once its hosts have left; see: mesos-actor pool show {name}")
         return

@@ -78,7 +78,7 @@ def set_quota(
 
     rows = cluster.query("quotas", {"role": role})
     wanted = replace(quota_of_row(rows[0]) if rows else Quota(Role(role)), **changes)
-    cluster.order(UpdateQuotas(new_id(), (wanted,), force))
+    cluster.request(UpdateQuotas(new_id(), (wanted,), force))
     shown = [amounts_text(amounts, ";") if amounts else "none" for amounts in (wanted.guarantees, wanted.limits)]
     text = f"{role}: guarantee {shown[0]}, limit {shown[1]}"
     print(f"{text}, each user {amounts_text(wanted.user_limits, ';')}" if wanted.user_limits else text)
@@ -94,7 +94,7 @@ def remove(role: RoleName, cluster: Connection = CLUSTER) -> None:
     rows = cluster.query("quotas", {"role": role})
     if not any(row["guarantees"] or row["limits"] or row["user_limits"] for row in rows):
         fail(f"role {role!r} has no quota; see: mesos-actor quota list")
-    cluster.order(UpdateQuotas(new_id(), (Quota(Role(role)),)))
+    cluster.request(UpdateQuotas(new_id(), (Quota(Role(role)),)))
     print(f"{role}: no quota")
 
 
@@ -111,7 +111,7 @@ def weight(
     """Set a role's weight, which decides its fair share when roles compete for resources."""
     if problem := role_error(role):
         raise BadParameter(problem)
-    cluster.order(SetRoleWeight(new_id(), Role(role), parse_weight(value)))
+    cluster.request(SetRoleWeight(new_id(), Role(role), parse_weight(value)))
     print(f"{role}: weight {value}")
 
 

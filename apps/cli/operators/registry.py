@@ -94,7 +94,7 @@ UNCOUNTED_TABLES = (
         (Column("SERVICE", "owner"), Column("KEPT PORTS", "addresses"), Column("KNOWN ON", "agents")),
     ),
     ("AccessRecord", "access", (Column("ACCESS RULES", lambda row: len(row["table"].get("rules", ()))),)),
-    ("AuditRecord", "audit", (Column("PRINCIPAL", "principal"), Column("ORDERS", lambda row: len(row["lines"])))),
+    ("AuditRecord", "audit", (Column("PRINCIPAL", "principal"), Column("REQUESTS", lambda row: len(row["lines"])))),
     ("SecretRecord", "secrets", (Column("SECRET", "path"), Column("SET BY", "principal"))),
     ("EventsRecord", "event_topics", (Column("TOPIC", "topic"), Column("EVENTS", lambda row: len(row["events"])))),
 )

@@ -39,7 +39,7 @@ def set_secret(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUST
     if not 0 < len(data) <= MAX_SECRET_BYTES:
         fail(f"the value is {'too long' if data else 'empty'}; give 1 to {MAX_SECRET_BYTES} bytes on standard input")
     role = cluster.ask(lambda client: ask_role(client, role))
-    cluster.order(PutSecret(new_id(), Role(role), SecretValue(name, data)))
+    cluster.request(PutSecret(new_id(), Role(role), SecretValue(name, data)))
     print(f"secret {name} of role {role}: set; running tasks keep their old value")
 
 
@@ -56,7 +56,7 @@ def remove(
             f"secret {name} of role {role} is used by {', '.join(users)}, whose tasks could no longer start; "
             "change or remove that first, or add --force"
         )
-    cluster.order(RemoveSecret(new_id(), Role(role), name))
+    cluster.request(RemoveSecret(new_id(), Role(role), name))
     print(f"secret {name} of role {role}: removed")
 
 

@@ -22,7 +22,7 @@ from mesos_actor.features.job_client.shell.teams import (
     ask_revocable_people,
     ask_teams,
     people_in,
-    teams_order,
+    teams_request,
     with_rules,
 )
 from mesos_actor.protocol.access import Access
@@ -66,7 +66,7 @@ def remove(user: Member, force: Force = False, cluster: SecureConnection = CLUST
         after = with_rules(before, smaller, removed=[user])
         orphans = find_orphans(cluster, Access(before.table), Access(after.table))
         require_consent(orphans, is_given=force, other_way="Or end those jobs first: mesos-actor cancel JOB")
-        cluster.order(teams_order(before, after))
+        cluster.request(teams_request(before, after))
         print(f"{user} is in no team any more")
     if has_key:
         keys.revoke_in_cluster(cluster, user, spares_hosts=True)

@@ -73,7 +73,7 @@ def set_time_limit(
         raise BadParameter("give --default, --max or --idle")
 
     limit = replace(_read_present(cluster, role, partition), **changes)
-    cluster.order(UpdateTimeLimit(new_id(), limit))
+    cluster.request(UpdateTimeLimit(new_id(), limit))
     text = f"{limit.scope} {limit.name}: default {_format_limit(limit.default_ms)}, max {_format_limit(limit.max_ms)}"
     print(f"{text}, idle {_format_limit(limit.idle_ms)}" if limit.idle_ms else text)
 
@@ -88,7 +88,7 @@ def remove(role: OfRole = "", partition: OfPartition = "", cluster: Connection =
     limit = _read_present(cluster, role, partition)
     if limit.is_empty:
         fail(f"{limit.scope} {limit.name!r} has no time limit; see: mesos-actor time-limit list")
-    cluster.order(UpdateTimeLimit(new_id(), TimeLimit(limit.scope, limit.name)))
+    cluster.request(UpdateTimeLimit(new_id(), TimeLimit(limit.scope, limit.name)))
     print(f"{limit.scope} {limit.name}: no time limit")
 
 

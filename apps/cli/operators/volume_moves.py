@@ -1,4 +1,4 @@
-"""`volume move`: checks what only a service's definition can tell, gives the order, and shows the progress."""
+"""`volume move`: checks what only a service's definition can tell, sends the request, and shows the progress."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def move_volume(cluster: Connection, volume: Row, target: HostRow, *, keeps_port
     services = [] if volume["agent_id"] == target["agent_id"] else _find_services(cluster, volume)
     _check_constraints(cluster, services, volume, target)
     needs = total(map(_shape_of, services))
-    cluster.order(
+    cluster.request(
         MoveVolume(new_id(), volume["role"], name, volume["agent_id"], target["agent_id"], needs, keeps_ports)
     )
 

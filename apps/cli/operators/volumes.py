@@ -84,7 +84,7 @@ def _unused(cluster: Connection, host: str) -> tuple[HostRow, Resources]:
 
 def _change(cluster: Connection, agent: Row, plan: Sequence[operations.ResourceOperation], done: str) -> None:
     if plan:
-        cluster.order(ChangeResources(new_id(), agent["agent_id"], tuple(plan)))
+        cluster.request(ChangeResources(new_id(), agent["agent_id"], tuple(plan)))
     print(printable(f"{agent['hostname']}: {done}"))
 
 

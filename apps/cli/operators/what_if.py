@@ -29,7 +29,7 @@ from mesos_actor.features.job_client.shell.policy_text import parse_amounts, par
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Role, role_error
-from mesos_actor.protocol.messages.clients import Order, SetRoleWeight
+from mesos_actor.protocol.messages.clients import ChangeRequest, SetRoleWeight
 from mesos_actor.protocol.messages.history import QueryHistory
 from mesos_actor.protocol.messages.quotas import DEFAULT_PARTITION, Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
 from mesos_actor.protocol.resources.bundle import MILLI
@@ -57,7 +57,7 @@ EXPORTED_COLUMNS: Columns = {
 
 
 class Policy:
-    """What the operator of the simulated cluster orders before the first job arrives."""
+    """What the operator of the simulated cluster requests before the first job arrives."""
 
     def __init__(self) -> None:
         self.quotas: dict[str, Quota] = {}
@@ -79,13 +79,13 @@ class Policy:
         empty = TimeLimit("role", role) if role else TimeLimit("partition", DEFAULT_PARTITION)
         self.time_limits[role] = replace(self.time_limits.get(role, empty), **times_ms)
 
-    def make_orders(self) -> list[Order]:
-        orders: list[Order] = [SetRoleWeight(new_id(), Role(role), milli) for role, milli in self.weights_milli.items()]
-        orders += [UpdateTimeLimit(new_id(), limit) for limit in self.time_limits.values()]
+    def make_requests(self) -> list[ChangeRequest]:
+        requests: list[ChangeRequest] = [SetRoleWeight(new_id(), Role(role), milli) for role, milli in self.weights_milli.items()]
+        requests += [UpdateTimeLimit(new_id(), limit) for limit in self.time_limits.values()]
         quotas = tuple(quota for quota in self.quotas.values() if not quota.is_empty)
         if quotas:
-            orders.append(UpdateQuotas(new_id(), quotas, force=True))
-        return orders
+            requests.append(UpdateQuotas(new_id(), quotas, force=True))
+        return requests
 
 
 def what_if(
@@ -180,7 +180,7 @@ def _replay(workload: Workload, settings: dict[str, int], policy: Policy, seed: 
         shown.fraction = started / len(workload.jobs)
 
     with activity("starting the simulated cluster") as shown:
-        replay = Replay(workload, settings, policy.make_orders(), seed)
+        replay = Replay(workload, settings, policy.make_requests(), seed)
         return replay, replay.run(show_progress)
 
 

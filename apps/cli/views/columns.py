@@ -71,7 +71,7 @@ def resource_columns(
 
 
 def agent_state(row: HostRow) -> str:
-    """Return the agent's state and what operators have ordered: `active,draining`."""
+    """Return the agent's state and what operators have requested: `active,draining`."""
     return ",".join(filter(None, (row["state"], row["mode"])))
 
 

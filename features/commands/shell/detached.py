@@ -41,7 +41,7 @@ class DetachedCommands:
     """Follows and ends the commands of a `Commands` that has detached, or that runs in another program.
 
     Nothing is taken over, so several programs may do this at once. No method blocks. Each returns a future, which
-    raises Unavailable if no master answers within 30 s, and InvalidInput if this key may not give the order.
+    raises Unavailable if no master answers within 30 s, and InvalidInput if this key may not send the request.
 
     Example:
         detached = DetachedCommands(framework_id)
@@ -118,11 +118,11 @@ class DetachedCommands:
             task_id: A key of `states()`, or a `CommandLocation.task_id`.
 
         Returns:
-            A future that completes when the task's agent has the order. It raises NotFound for an unknown task.
+            A future that completes when the task's agent has the request. It raises NotFound for an unknown task.
         """
 
         async def ask(client: Client) -> None:
-            await client.order(KillByOperator(new_id(), TaskId(task_id), self.framework_id))
+            await client.request(KillByOperator(new_id(), TaskId(task_id), self.framework_id))
 
         return self._call(ask)
 
@@ -135,7 +135,7 @@ class DetachedCommands:
 
         async def ask(client: Client) -> None:
             with contextlib.suppress(NotFound):
-                await client.order(Teardown(self.framework_id, new_id(), "finished"))
+                await client.request(Teardown(self.framework_id, new_id(), "finished"))
 
         return self._call(ask)
 

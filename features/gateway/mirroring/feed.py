@@ -71,7 +71,7 @@ class Feed:
 
     def admit(self, ctx: Context, request: HttpRequest, route: Route | None) -> None:
         """Serve a request once the mirror has every write that was acknowledged before it. If no leader confirms that
-        in time, `is_current` is False while it is served. Orders wait too, since the mirror validates them."""
+        in time, `is_current` is False while it is served. Change requests wait too, since the mirror validates them."""
         needs_mirror = route is not None and route.reads_cluster and request.principal
         if not needs_mirror or not self.is_current:
             self._serve(ctx, request)

@@ -93,7 +93,7 @@ def read_pool_file(source: JobFile) -> Pool:
 def apply_pool(cluster: Connection, source: JobFile) -> Applied:
     """Define or change the pool of a file. Raises InvalidInput, Unavailable."""
     pool = read_pool_file(source)
-    answer = cluster.order(ApplyPool(new_id(), pool)).data.decode()
+    answer = cluster.request(ApplyPool(new_id(), pool)).data.decode()
     what = f"the pool {pool.name}"
     done = f"{what} is unchanged" if answer == "unchanged" else f"{answer or 'applied'} {what}"
     line = f"{done}: {pool.min_hosts} to {pool.max_hosts} hosts of {pool.resources.with_units()}"

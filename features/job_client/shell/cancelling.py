@@ -33,7 +33,7 @@ def live_attempts(cluster: Connection, job: JobRow) -> list[JobRow]:
 
 
 def cancel_job(cluster: Connection, job: JobRow) -> None:
-    """Order the end of one attempt, a service, or a cron job with its runs. Raises InvalidInput, Unavailable."""
+    """Request the end of one attempt, a service, or a cron job with its runs. Raises InvalidInput, Unavailable."""
     if kind_of(job) == "service" and job["state"] == "active":
         # Its scheduler takes the copies out of service first. If it will not or cannot, the leader ends them.
         with contextlib.suppress(InvalidInput, Unavailable):
@@ -48,8 +48,8 @@ def cancel_job(cluster: Connection, job: JobRow) -> None:
 
 
 def _tear_down(cluster: Connection, job: JobRow) -> None:
-    with contextlib.suppress(NotFound):  # it has ended since we looked, perhaps by a repetition of this order
-        cluster.order(Teardown(job["framework_id"], new_id(), CANCELLED))
+    with contextlib.suppress(NotFound):  # it has ended since we looked, perhaps by a repetition of this request
+        cluster.request(Teardown(job["framework_id"], new_id(), CANCELLED))
 
 
 def await_cancelled(cluster: Connection, jobs: Sequence[JobRow]) -> list[JobRow]:

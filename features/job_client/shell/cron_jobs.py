@@ -54,7 +54,7 @@ def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> Applied:
 
 
 def admit_rerun(cluster: Connection, run: JobRow) -> bool:
-    """Return whether a rerun of `run` belongs to its cron job, which must exist and take this user's orders. Raises
+    """Return whether a rerun of `run` belongs to its cron job, which must exist and take this user's requests. Raises
     InvalidInput if the cron job allows no further run now, and Unavailable."""
     cron_jobs = cluster.query("frameworks", {"framework_id": run["labels"][CRON_LABEL]})
     if not cron_jobs or has_ended(cron_jobs[0]):

@@ -152,7 +152,7 @@ class ImagePins:
 
         with self._open_lookups, activity(f"looking up {container.image}"):
             while True:  # the leader gives each of a few hosts a deadline
-                answer = self._cluster.ask(lambda client: client.order(request))
+                answer = self._cluster.ask(lambda client: client.request(request))
                 if answer.data or answer.text:
                     return answer
                 time.sleep(POLL_S)

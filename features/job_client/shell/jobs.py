@@ -85,7 +85,7 @@ def take_over(cluster: Connection, job: JobRow) -> None:
     from mesos_actor.protocol.messages.clients import TakeOverJob
 
     if job.get("can_take_over"):
-        cluster.order(TakeOverJob(client.new_id(), FrameworkId(job["framework_id"])))
+        cluster.request(TakeOverJob(client.new_id(), FrameworkId(job["framework_id"])))
         tell(f"you have taken {job['name']} over from {job['principal']}, who has left the team")
 
 
@@ -116,7 +116,7 @@ def submit(
 
 
 async def _submit(opened: client.Client, message: SubmitJob) -> tuple[str, bool]:
-    result = await opened.order(message)
+    result = await opened.request(message)
     job = result.data.decode()
     # The job is stored, so the user needs its id in any case.
     with contextlib.suppress(Unavailable), activity("waiting for the cluster to start the scheduler"):
@@ -161,9 +161,9 @@ def instruct(cluster: Connection, framework_id: str, instruction: msgspec.Struct
 
 
 async def _instruct(opened: client.Client, framework_id: str, instruction: msgspec.Struct) -> JsonObject:
-    from mesos_actor.features.jobs.shell import orders
+    from mesos_actor.features.jobs.shell import job_requests
 
-    data = await orders.instruct(opened, framework_id, instruction)
+    data = await job_requests.instruct(opened, framework_id, instruction)
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
     except (msgspec.DecodeError, ValueError, RecursionError):

@@ -65,7 +65,7 @@ def store(cluster: Connection, batch: dict[str, Any], names: Sequence[str]) -> t
     if not (data := read(names)):
         return batch, {}
     secret = passed_variables.PREFIX + new_id()
-    cluster.order(PutSecret(new_id(), Role(batch.get("role", "*")), SecretValue(secret, data)))
+    cluster.request(PutSecret(new_id(), Role(batch.get("role", "*")), SecretValue(secret, data)))
     return with_secret(batch, secret), {
         passed_variables.SECRET_LABEL: secret,
         passed_variables.NAMES_LABEL: "=".join(names),

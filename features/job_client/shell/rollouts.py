@@ -68,7 +68,7 @@ def rollback_text(row: Mapping[str, Any]) -> str:
     )
 
 
-def _awaited_order(row: Mapping[str, Any]) -> str:
+def _awaited_request(row: Mapping[str, Any]) -> str:
     """What an operator must do for the update to go on; empty if nothing."""
     update = row.get("update") or {}
     name = row["name"]
@@ -91,8 +91,8 @@ def why_blocked(row: Mapping[str, Any]) -> str:
             f"{version} did not come up, and the update has stopped: {update['stopped']}. {row['running']} copies run; "
             f"correct the service's file and apply it{back}"
         )
-    if order := _awaited_order(row):
-        return order
+    if request := _awaited_request(row):
+        return request
     if row.get("volume_problem"):
         return f"{row['name']}: {row['volume_problem']}"
     if update.get("held_back"):
@@ -190,8 +190,8 @@ def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) ->
                 shown.text = f"{name}: the old copies are stopping"
                 _wait_for_old_copies(cluster, row)
                 return
-            if update["canaries"] and not update["paused"] and (order := _awaited_order(row)):
-                tell(order)
+            if update["canaries"] and not update["paused"] and (request := _awaited_request(row)):
+                tell(request)
                 return
             current = max(0, min(update["healthy"], row["instances"] - update["behind"]))
             shown.text = f"{name}: {current} of {row['instances']} copies are healthy on version {row['version']}"

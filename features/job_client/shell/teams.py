@@ -38,8 +38,8 @@ def ask_teams(cluster: Connection) -> Teams:
     return msgspec.convert(rows[0]["teams"], Teams)
 
 
-def teams_order(before: Teams, after: Teams, *, dry_run: bool = False, force: bool = False) -> ApplyTeams:
-    """Return the order that replaces the teams, if they are still as `before`."""
+def teams_request(before: Teams, after: Teams, *, dry_run: bool = False, force: bool = False) -> ApplyTeams:
+    """Return the request that replaces the teams, if they are still as `before`."""
     return ApplyTeams(new_id(), digest_of(before), dry_run, force, after)
 
 
@@ -74,7 +74,7 @@ def add_member(cluster: Connection, team: str, user: str, *, may_create: bool = 
     if rule is not None:
         if user not in rule.members:
             larger = replace(rule, members=(*rule.members, Principal(user)))
-            cluster.order(teams_order(before, with_rules(before, [larger])))
+            cluster.request(teams_request(before, with_rules(before, [larger])))
     elif may_create:
         _create_team(cluster, before, team, Principal(user), force)
     else:
@@ -96,7 +96,7 @@ def _create_team(cluster: Connection, before: Teams, team: str, member: Principa
     is_first = not before.table.rules
     table = changed_table(before.table, [rule], (), before.table.enforced or is_first)
     require_consent(find_orphans(cluster, Access(before.table), Access(table)), is_given=force)
-    cluster.order(teams_order(before, replace(before, table=table)))
+    cluster.request(teams_request(before, replace(before, table=table)))
 
     if unix_user == team:
         tell(f"the new team's tasks run as the Unix user {team}. On hosts that lack it, run: useradd --system {team}")
@@ -143,7 +143,7 @@ def apply_teams(cluster: Connection, source: JobFile, *, dry_run: bool, force: b
     difference = list(format_difference(before, after))
     losses = find_losses(cluster, before.table, after.table)
     if quota_changes(before, after):
-        objections = cluster.order(teams_order(before, after, dry_run=True)).data
+        objections = cluster.request(teams_request(before, after, dry_run=True)).data
         losses += objections.decode().removeprefix(INVALID).splitlines()
     if dry_run or (losses and not force):
         yield {"kind": "teams", "name": "", "change": "planned", "lines": difference}
@@ -157,7 +157,7 @@ def apply_teams(cluster: Connection, source: JobFile, *, dry_run: bool, force: b
         tell("nothing was changed" + ("; applying this file needs --force" if losses else ""))
         return
 
-    cluster.order(teams_order(before, after, force=force))
+    cluster.request(teams_request(before, after, force=force))
     yield {"kind": "teams", "name": "", "change": "changed", "lines": difference}
     tell(f"the teams are now as {source.name} says")
     if after.table.enforced and not before.table.enforced:

@@ -71,14 +71,14 @@ class Driver(Batch):
         table = worker_table(self.spec.service[number], self.framework_id, self.roles[0], self.priority)
         submission = Submission("service", table, {WORKERS_LABEL: "true"})
         try:
-            order = submission.message(f"{SERVICES}-{self.framework_id}-{number}", Service(service_spec(table)))
+            request = submission.message(f"{SERVICES}-{self.framework_id}-{number}", Service(service_spec(table)))
         except InvalidInput as error:  # the job's number has made the name too long
             self.state.abandon(f"failed: {error}")
             self._proceed()
             return
 
         self._is_submitting = True
-        self.send_order(order)
+        self.send_request(request)
 
     def on_operation(self, result: OperationResult) -> None:
         if not result.operation_id.startswith(SERVICES):

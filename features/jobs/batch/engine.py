@@ -424,13 +424,13 @@ class Engine(BuiltInFramework):
         self.answer(instruction, data=data)
         self._proceed()
 
-    def _execute(self, order: instructions.AnyInstruction) -> bytes:
+    def _execute(self, request: instructions.AnyInstruction) -> bytes:
         """Carry out an instruction, and return the reply. Repeating one changes nothing. Raises InvalidInput."""
-        match order:
+        match request:
             case instructions.Cancel(task_id, array=""):
                 return self._cancel(find_instance(self.state, TaskId(task_id)))
             case instructions.Update():
-                self._apply_update(order)
+                self._apply_update(request)
                 return b"{}"
             case _:
                 raise InvalidInput("a batch takes the instructions cancel with the id of a task, requeue and update")

@@ -311,11 +311,11 @@ class Batch(Engine):
 
     # -- operators --------------------------------------------------------------------------------------------------
 
-    def _execute(self, order: instructions.AnyInstruction) -> bytes:
-        if not isinstance(order, instructions.Requeue):
-            return super()._execute(order)
+    def _execute(self, request: instructions.AnyInstruction) -> bytes:
+        if not isinstance(request, instructions.Requeue):
+            return super()._execute(request)
 
-        for task_id in order.tasks:
+        for task_id in request.tasks:
             self.state.requeue(TaskId(task_id))
         return b"{}"
 

@@ -1,7 +1,7 @@
 """The copies of a service: which version each one runs, and since when. Pure.
 
 A copy is a numbered slot that holds one task. When the task ends, the slot is refilled with the
-same version after a back-off. Operators' orders are in `desired.py`, rolling updates in `state.py`.
+same version after a back-off. Operators' requests are in `desired.py`, rolling updates in `state.py`.
 
 Every change of a slot goes through `_persist`, which also indexes it in a few sets. A step of an update reads only
 those, so its cost does not depend on the number of copies.

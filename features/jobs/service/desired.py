@@ -46,11 +46,11 @@ class Revision(msgspec.Struct, array_like=True):
 
 
 class DesiredService(ServiceCopies):
-    """Carries out operators' orders. They take effect at the next `advance`."""
+    """Carries out operators' requests. They take effect at the next `advance`."""
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec, kept)
-        #: The time of the latest `advance`, at which orders are taken to arrive.
+        #: The time of the latest `advance`, at which requests are taken to arrive.
         self.now_us = 0
         #: With `every_host`, the agents that should have a copy; empty until they are known.
         self.hosts: set[AgentId] = set()

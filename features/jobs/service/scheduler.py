@@ -729,21 +729,21 @@ class Service(BuiltInFramework):
     def _poll_pulls(self, now_us: int) -> None:
         if self.pulls.is_busy and self.connected:
             for request in self.pulls.due_requests(self.framework_id, now_us):
-                self.send_order(request)
+                self.send_request(request)
             self._wake_by(now_us + POLL_US)
 
     def _poll_permits(self, now_us: int) -> None:
         if self.permits.wanted and self.connected:
             request = self.permits.due_request(self.framework_id, now_us)
             if request is not None:
-                self.send_order(request)
+                self.send_request(request)
             self._wake_by(self.permits.ask_at_us)
 
     def _poll_edits(self, now_us: int) -> None:
         self.edits.forget_outdated()
         if self.state.editing and self.connected:
             for request in self.edits.due_requests(self.framework_id, now_us):
-                self.send_order(request)
+                self.send_request(request)
             self._wake_by(self.edits.ask_at_us)
 
     def _poll_hosts(self, now_us: int) -> None:
@@ -765,7 +765,7 @@ class Service(BuiltInFramework):
         scaler.awaited = operation_id
         scaler.ask_at_us = now_us + table.interval_ms * 1_000
         task_id = self.probe_task.task_id if table.needs_probe_task else TaskId("")
-        self.send_order(
+        self.send_request(
             SampleJob(operation_id, self.framework_id, table.to_gauge(), table.combination, table.job, task_id)
         )
 

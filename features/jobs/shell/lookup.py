@@ -232,7 +232,7 @@ async def _read_page(client: Client, request: ReadJob) -> OperationResult:
     deadline_s = time.monotonic() + client.timeout_s
     while True:
         try:
-            return await client.order(request)
+            return await client.request(request)
         except Unavailable:  # the leader refuses while a live job's log is being written
             if time.monotonic() > deadline_s:
                 raise

@@ -80,4 +80,4 @@ class Watchdog:
 
 def tear_down(cluster: Connection, framework_id: FrameworkId) -> None:
     """End a framework with its tasks. Raises Unavailable, and NotFound if it has ended."""
-    cluster.order(Teardown(framework_id, new_id(), CANCELLED))
+    cluster.request(Teardown(framework_id, new_id(), CANCELLED))

@@ -98,8 +98,8 @@ def _mounted(command: Command, listed: list[Json], known: Resources) -> tuple[Co
     return replace(command, mounts=mounts), _existing(own, known)
 
 
-def resource_order(state: MirroredState, name: str, call: Json) -> ChangeResources:
-    """Return the order for one of OPERATOR_CALLS. Raises CallError (400) if the call is invalid."""
+def resource_request(state: MirroredState, name: str, call: Json) -> ChangeResources:
+    """Return the request for one of OPERATOR_CALLS. Raises CallError (400) if the call is invalid."""
     agent_id = AgentId(call.get("agent_id", {}).get("value", ""))
     kind = OPERATOR_CALLS[name]
     agent = state.agents.get(agent_id)

@@ -264,7 +264,7 @@ def _amounts(resources: Resources) -> dict[str, float]:
 PARSING = "Failed to parse body into JSON: "
 
 
-class EndpointOrders:
+class EndpointChangeRequests:
     """Routes and handlers of the v0 endpoints that change the cluster."""
 
     def __init__(self, facts: Facts, api: OperatorApi) -> None:

@@ -1,4 +1,4 @@
-"""Hosts and quotas in Mesos' operator API: calls become orders for the leader, and the state becomes messages."""
+"""Hosts and quotas in Mesos' operator API: calls become change requests for the leader, and the state becomes messages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from mesos_actor.features.mesos_api.conversion.translation import Json, present,
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, OperationId, Role, role_error
 from mesos_actor.protocol.messages.bounds import MAX_FEW
-from mesos_actor.protocol.messages.clients import Order
+from mesos_actor.protocol.messages.clients import ChangeRequest
 from mesos_actor.protocol.messages.hosts import (
     ChangeMaintenance,
     CordonAgent,
@@ -38,7 +38,7 @@ HOST_CALLS = (*AGENT_CALLS, *ACTIONS)
 _NO_ID = OperationId("")
 
 
-def host_order(state: MirroredState, kind: str, call: Json) -> Order:
+def host_request(state: MirroredState, kind: str, call: Json) -> ChangeRequest:
     """Return the request for one of HOST_CALLS. Raises CallError (400) if the call is invalid."""
     if kind in ACTIONS:
         return _change(ACTIONS[kind], call)
@@ -85,8 +85,8 @@ QUOTA_CALLS = ("UPDATE_QUOTA", "SET_QUOTA", "REMOVE_QUOTA")
 _SET_FAILED = "Failed to validate set quota request: "
 
 
-def quota_order(state: MirroredState, kind: str, call: Json) -> UpdateQuotas:
-    """The order for one of QUOTA_CALLS. Raises CallError if the call is invalid. A REMOVE_QUOTA that came by `/quota`
+def quota_request(state: MirroredState, kind: str, call: Json) -> UpdateQuotas:
+    """The change request for one of QUOTA_CALLS. Raises CallError if the call is invalid. A REMOVE_QUOTA that came by `/quota`
     has its `path`."""
     if kind == "SET_QUOTA":
         return _set_quota(state, call["quota_request"])

@@ -11,8 +11,8 @@ from functools import partial
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.features.gateway.answers import CallError, answer_data, only_reading
-from mesos_actor.features.gateway.orders import Orders
-from mesos_actor.features.mesos_api.conversion.operations import OPERATOR_CALLS, operations_message, resource_order
+from mesos_actor.features.gateway.change_requests import ChangeRequests
+from mesos_actor.features.mesos_api.conversion.operations import OPERATOR_CALLS, operations_message, resource_request
 from mesos_actor.features.mesos_api.conversion.translation import Json
 from mesos_actor.features.mesos_api.encoding.codec import READERS, accepted_kind, check_post
 from mesos_actor.features.mesos_api.master.event_streams import EventStreams
@@ -21,8 +21,8 @@ from mesos_actor.features.mesos_api.master.hosts_and_quotas import (
     HOST_CALLS,
     QUOTA_CALLS,
     cluster_status_json,
-    host_order,
-    quota_order,
+    host_request,
+    quota_request,
     quota_status,
     schedule_json,
 )
@@ -43,9 +43,9 @@ Do = Callable[[Context, HttpRequest, Json], None]
 class OperatorApi:
     """Handles the calls of the operator API."""
 
-    def __init__(self, facts: Facts, orders: Orders, streams: EventStreams) -> None:
+    def __init__(self, facts: Facts, change_requests: ChangeRequests, streams: EventStreams) -> None:
         self._facts = facts
-        self._orders = orders
+        self._change_requests = change_requests
         self._streams = streams
         self._reads = {media_type: OperatorReads(facts.mirror, PartWriter(media_type)) for media_type in READERS}
         self._of_process = facts.process.reads | {"GET_MASTER": lambda request: facts.master_message(request.here)}
@@ -112,27 +112,27 @@ class OperatorApi:
         if not self._facts.mirror.access.may(request.principal, "kill", known.row.info):
             raise CallError(403)
         ctx.log("torn_down_by_http", framework=framework_id, principal=request.principal)
-        self._orders.submit(ctx, request, (Teardown(FrameworkId(framework_id)),))
+        self._change_requests.submit(ctx, request, (Teardown(FrameworkId(framework_id)),))
 
     def _mark_agent_gone(self, ctx: Context, request: HttpRequest, call: Json) -> None:
         agent_id = AgentId(call["agent_id"]["value"])
         if agent_id not in self._facts.state.agents:
             raise CallError(404, f"Agent '{agent_id}' not found")
         ctx.log("gone_by_http", agent=agent_id, principal=request.principal)
-        self._orders.submit(ctx, request, (MarkAgentGone(OperationId(""), agent_id),))
+        self._change_requests.submit(ctx, request, (MarkAgentGone(OperationId(""), agent_id),))
 
     def change_hosts(self, kind: str, ctx: Context, request: HttpRequest, call: Json) -> None:
         """Carry out one of HOST_CALLS. Raises CallError if it is invalid, or the client is not an operator."""
-        self._orders.submit(ctx, request, (host_order(self._facts.state, kind, call),))
+        self._change_requests.submit(ctx, request, (host_request(self._facts.state, kind, call),))
 
     def change_quotas(self, kind: str, ctx: Context, request: HttpRequest, call: Json) -> None:
         """Carry out one of QUOTA_CALLS. Raises CallError if it is invalid, or the client is not an operator."""
-        self._orders.submit(ctx, request, (quota_order(self._facts.state, kind, call),))
+        self._change_requests.submit(ctx, request, (quota_request(self._facts.state, kind, call),))
 
     def set_weights(self, ctx: Context, request: HttpRequest, infos: Iterable[Json]) -> None:
         """Set weights from mesos.v1.WeightInfo messages. Raises CallError, and sets none, if one is invalid."""
         failed = "Failed to validate update weights request JSON"
-        orders = []
+        change_requests = []
         for info in infos:
             role = info.get("role", "")
             weight = info["weight"]
@@ -144,12 +144,12 @@ class OperatorApi:
             if not 1 <= weight * MILLI <= MAX_MILLI:
                 text = f"Invalid weight '{weight:g}': Weights must be from 0.001 to {MAX_MILLI // MILLI}"
                 raise CallError(400, f"{failed} for role '{role}': {text}")
-            orders.append(SetRoleWeight(OperationId(""), Role(role), round(weight * MILLI)))
-        self._orders.submit(ctx, request, orders)
+            change_requests.append(SetRoleWeight(OperationId(""), Role(role), round(weight * MILLI)))
+        self._change_requests.submit(ctx, request, change_requests)
 
     def change_resources(self, kind: str, ctx: Context, request: HttpRequest, call: Json) -> None:
         """Carry out one of OPERATOR_CALLS. Raises CallError if it is invalid."""
-        self._orders.submit(ctx, request, (resource_order(self._facts.state, kind, call),), success=202)
+        self._change_requests.submit(ctx, request, (resource_request(self._facts.state, kind, call),), success=202)
 
     def _get_operations(self, _request: HttpRequest) -> Json:
         states = (agent.row.resource_state for agent in self._facts.state.agents.values())

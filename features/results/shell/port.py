@@ -143,7 +143,7 @@ class ResultsPort:
         _, others = self._members()
         return [Address(f"tcp://{name}/results") for name in others]
 
-    def _collect(self, order: CollectWorkdirs, is_leader: bool) -> None:
+    def _collect(self, request: CollectWorkdirs, is_leader: bool) -> None:
         def catch_up(missing: list[WorkdirName] | str) -> None:
             if isinstance(missing, list):
                 self._outlet.rng.shuffle(missing)  # a workdir that nobody can supply must not always come first
@@ -151,9 +151,9 @@ class ResultsPort:
 
         if is_leader:
             for peer in self._peers():
-                self._outlet.send(peer, order)
+                self._outlet.send(peer, request)
         now_us = self._outlet.now_us()
-        self._run(lambda store: store.collect_workdirs(order, now_us, self.retention.max_bytes), catch_up)
+        self._run(lambda store: store.collect_workdirs(request, now_us, self.retention.max_bytes), catch_up)
 
     def _open_poll(self, question: AskArchive, reply: Callable[[ArchiveAnswer], None]) -> None:
         poll = _Poll(reply, question, self._peers())

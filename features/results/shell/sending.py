@@ -36,9 +36,9 @@ def send_folder(cluster: Connection, role: str, folder: Packable, *, dry_run: bo
         name = folder.pack(archive)
 
         async def send_if_tiny(client: Client) -> OperationResult:
-            stored = await client.order(SendWorkdir(new_id(), role, str(name)))
+            stored = await client.request(SendWorkdir(new_id(), role, str(name)))
             if stored.reason == INCOMPLETE and not dry_run and name.size_bytes <= MIN_PIECE_BYTES:
-                return await client.order(next(_pieces(role, name, archive, 0)))
+                return await client.request(next(_pieces(role, name, archive, 0)))
             return stored
 
         # Asking, and sending a tiny folder, start faster without a loop.
@@ -50,7 +50,7 @@ def send_folder(cluster: Connection, role: str, folder: Packable, *, dry_run: bo
 
 def find_workdir(cluster: Connection, role: str, workdir: str) -> str:
     """Like `send_folder`, for the name that an earlier job has used. Returns "" if that workdir is gone."""
-    stored = cluster.ask(lambda client: client.order(SendWorkdir(new_id(), role, workdir)))
+    stored = cluster.ask(lambda client: client.request(SendWorkdir(new_id(), role, workdir)))
     return "" if stored.reason == INCOMPLETE else stored.data.decode()
 
 
@@ -78,7 +78,7 @@ async def _upload(client: Client, role: str, name: WorkdirName, archive: IO[byte
                     "the masters do not confirm the files; check the network, and see: mesos-actor masters"
                 )
             attempts += 1
-            await client.order(SendWorkdir(new_id(), role, str(name)))  # finds the leader, which may have changed
+            await client.request(SendWorkdir(new_id(), role, str(name)))  # finds the leader, which may have changed
             async for size_bytes in _send_to_leader(client, _pieces(role, name, archive, stored_bytes)):
                 attempts = 0
                 stored_bytes += size_bytes

@@ -112,7 +112,7 @@ class ResultStore:
 
         while self._used.total() + needed_bytes > max_bytes:
             _, largest = max((used, name) for (name, has_declared), used in self._used.items() if not has_declared)
-            self._delete("has_declared = 0 AND team = ? ORDER BY saved_us LIMIT 1", largest)
+            self._delete("has_declared = 0 AND team = ? REQUEST BY saved_us LIMIT 1", largest)
         return ""
 
     def prune(self, before_us: int) -> None:
@@ -154,7 +154,7 @@ class ResultStore:
         return None if row is None else msgpack.decode(row[0], type=FileList)
 
     def _piece_before(self, sandbox: int, path: str, offset_bytes: int) -> FileData | None:
-        query = f"SELECT answer {_PIECES} AND position <= ? ORDER BY position DESC LIMIT 1"
+        query = f"SELECT answer {_PIECES} AND position <= ? REQUEST BY position DESC LIMIT 1"
         row = self._db.execute(query, (sandbox, path, True, min(offset_bytes, MAX_POSITION))).fetchone()
         return None if row is None else msgpack.decode(row[0], type=FileData)
 
@@ -222,15 +222,15 @@ class ResultStore:
             return None
         return replace(piece, operation_id=request.operation_id)
 
-    def collect_workdirs(self, order: CollectWorkdirs, now_us: int, max_bytes: int) -> list[WorkdirName]:
+    def collect_workdirs(self, request: CollectWorkdirs, now_us: int, max_bytes: int) -> list[WorkdirName]:
         """Keep the needed workdirs, and release the others. Returns the needed ones of which pieces are missing."""
         with self._db:
             self._db.execute("BEGIN")
-            for workdir in order.needed:
+            for workdir in request.needed:
                 self._keep_workdir(workdir, now_us, max_bytes)  # one that its team has no room for stays released
-            if order.is_complete:
+            if request.is_complete:
                 self._release_workdirs(now_us - UNCLAIMED_US)
-        return [name for name in map(WorkdirName.parse, order.needed) if name and self._lacks_pieces(name)]
+        return [name for name in map(WorkdirName.parse, request.needed) if name and self._lacks_pieces(name)]
 
     def _sandbox_of(self, workdir: str) -> int | None:
         known = self._db.execute(_SANDBOX, (WORKDIRS, _NO_JOB, workdir)).fetchone()

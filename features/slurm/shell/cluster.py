@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from mesos_actor.features.jobs.shell import orders
+from mesos_actor.features.jobs.shell import job_requests
 from mesos_actor.features.jobs.summary import has_ended, instance_of
 from mesos_actor.features.slurm.allocation import REQUEST
 from mesos_actor.features.slurm.hosts import Host, hosts_of, hosts_to_come, kinds_of
@@ -114,7 +114,7 @@ async def ask_time_limit_s(
 ) -> int:
     """Return the time limit of a new job in `role`, or of the job `framework_id`. None asks for the default. Raises
     InvalidInput if it is too long."""
-    # Imported here, because `squeue` would pay for defining the messages of all orders.
+    # Imported here, because `squeue` would pay for defining the messages of all requests.
     from mesos_actor.features.jobs.shell.time_limits import ask_time_limit
     from mesos_actor.protocol.messages.clients import Needs, TimeRequest
     from mesos_actor.protocol.resources.bundle import Resources
@@ -215,8 +215,8 @@ def entries_of(jobs: Sequence[SlurmJobRow], ids: Sequence[JobId]) -> list[Listin
 async def instruct(client: Client, job: SlurmJobRow, instruction: AnyInstruction) -> None:
     """Instruct a job's scheduler, and wait for one that is starting. Raises InvalidInput, Unavailable."""
     try:
-        await orders.instruct(client, job.framework_id, instruction)
-    except orders.JobEnded:
+        await job_requests.instruct(client, job.framework_id, instruction)
+    except job_requests.JobEnded:
         raise NotFound(f"job {job.number}: Job has already finished") from None
 
 
@@ -243,7 +243,7 @@ async def running_tasks(client: Client, framework_id: str, instances: Sequence[s
 def signal_number(name: str) -> int:
     """Return the number of `USR1`, `SIGUSR1` or `10`. Raises BadOption."""
     with contextlib.suppress(InvalidInput):
-        number = orders.signal_number(name)
+        number = job_requests.signal_number(name)
         if number < 64:  # in a job's FIFO, the two high bits of the byte say whom the signal is for
             return number
     raise BadOption(f"Unknown job signal: {name}; give a name such as USR1, or a number below 64")

@@ -92,7 +92,7 @@ class _Salloc:
             code = await self._run_command(client, job)
             self._tell(f"Relinquishing job allocation {job.job_id}")
             with contextlib.suppress(NotFound):  # it has been revoked
-                await client.order(Teardown(framework_id, new_id(), _outcome_of(code)))
+                await client.request(Teardown(framework_id, new_id(), _outcome_of(code)))
             await client.wait_for(framework_id, "over", END_S)
         return code if code >= 0 else 128 - code
 

@@ -25,7 +25,7 @@ STEPS = 64
 SHELL = 128
 STOPPING = SHELL + signal.SIGTERM
 """Tells a step that the script and all its descendants are about to get SIGTERM."""
-ORDER_STEPS = f'for step in "${SANDBOX}/{FOLDER}"/step-*; do [ ! -p "$step" ] || printf "$0" 1<>"$step"; done'
+REQUEST_STEPS = f'for step in "${SANDBOX}/{FOLDER}"/step-*; do [ ! -p "$step" ] || printf "$0" 1<>"$step"; done'
 """Shell code that writes the byte `$0` to all steps. It opens their FIFOs for reading too, so that it never waits."""
 _WRITE_SCRIPT = f"""fifo="${SANDBOX}/{FOLDER}/control"
 for _ in $(seq 100); do [ -p "$fifo" ] && exec printf "$0" >"$fifo"; sleep 0.1; done; exit 1"""
@@ -113,14 +113,14 @@ def open_output(path: str, appends: bool) -> int:
     return os.open(path, flags, 0o666)
 
 
-def escape_order(order: int) -> str:
+def escape_request(request: int) -> str:
     """Return a byte for a FIFO as the shell's printf takes it."""
-    return f"\\{order:o}"
+    return f"\\{request:o}"
 
 
-def order_command(order: int) -> tuple[str, ...]:
-    """Return the command by which `scancel` gives a job an order. Agents recognise the command by its text."""
-    return ("/bin/sh", "-c", _WRITE_SCRIPT, escape_order(order))
+def request_command(request: int) -> tuple[str, ...]:
+    """Return the command by which `scancel` sends a job a request. Agents recognise the command by its text."""
+    return ("/bin/sh", "-c", _WRITE_SCRIPT, escape_request(request))
 
 
 def pack(value: Any) -> str:

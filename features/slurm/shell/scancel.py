@@ -18,7 +18,7 @@ from mesos_actor.features.slurm.listing import LIVE, PENDING, RUNNING, JobId, Li
 from mesos_actor.features.slurm.options import Options
 from mesos_actor.features.slurm.request import array_text, runs_of
 from mesos_actor.features.slurm.shell import cluster, formats
-from mesos_actor.features.slurm.shell.sandbox import SHELL, STEPS, order_command
+from mesos_actor.features.slurm.shell.sandbox import SHELL, STEPS, request_command
 from mesos_actor.features.slurm.shell.steps.records import BATCH, JobStep, StepId, parse_step_ids, read_running_steps
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
@@ -45,16 +45,16 @@ async def _cancel(client: Client, job: SlurmJobRow, entries: Sequence[ListingEnt
 
     with contextlib.suppress(NotFound):  # it has ended meanwhile
         if is_whole_job:
-            await client.order(Teardown(job.framework_id, new_id(), CANCELLED))
+            await client.request(Teardown(job.framework_id, new_id(), CANCELLED))
         else:
             await cluster.instruct(client, job, instructions.Cancel(array=array_text(runs_of(sorted(indexes)))))
 
 
-async def _write_order(client: Client, task: TaskRow, order: int) -> None:
+async def _write_request(client: Client, task: TaskRow, request_byte: int) -> None:
     """Write a byte to the FIFO of a job's process on one node."""
     session = new_id()
     agent = agent_of(task)
-    command = Command(order_command(order))
+    command = Command(request_command(request_byte))
     start = StartExec(new_id(), session, task["container_id"], command)
 
     for request in (start, ReadExec(new_id(), session, 0)):
@@ -66,15 +66,15 @@ async def _write_order(client: Client, task: TaskRow, order: int) -> None:
             raise MesosActorError(f"the job's process on {task['hostname']} did not take the signal")
 
 
-async def _signal(client: Client, job: SlurmJobRow, entries: Sequence[ListingEntry], order: int) -> None:
+async def _signal(client: Client, job: SlurmJobRow, entries: Sequence[ListingEntry], request: int) -> None:
     instances = [instance for entry in entries if entry.state == RUNNING for instance in entry.instances]
     if not instances:
         return
     for task in await cluster.running_tasks(client, job.framework_id, instances):
-        await _write_order(client, task, order)
+        await _write_request(client, task, request)
 
 
-def _signal_order(options: Options) -> int | None:
+def _signal_request(options: Options) -> int | None:
     """Return the byte for the jobs' FIFOs; None if the jobs are to be cancelled instead."""
     if "signal" not in options:
         return None
@@ -93,15 +93,15 @@ def _signal_order(options: Options) -> int | None:
 
 
 async def _cancel_or_signal(
-    client: Client, job: SlurmJobRow, entries: Sequence[ListingEntry], order: int | None, options: Options
+    client: Client, job: SlurmJobRow, entries: Sequence[ListingEntry], request: int | None, options: Options
 ) -> bool:
     """Return whether it has succeeded. An error is only printed, so that the other jobs still get their turn."""
     try:
-        if order is None:
+        if request is None:
             await _cancel(client, job, entries)
             report = "Terminating"
         else:
-            await _signal(client, job, entries, order)
+            await _signal(client, job, entries, request)
             report = "Signal sent to"
     except MesosActorError as error:
         print(f"scancel: error: Kill job error on job id {job.number}: {error}", file=sys.stderr)
@@ -129,7 +129,7 @@ async def _report_other_jobs(client: Client, ids: Sequence[JobId], jobs: Sequenc
 
 
 async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> int:
-    order = _signal_order(options)
+    request = _signal_request(options)
     age_s = 0
     if ids:
         age_s = cluster.MIN_JOB_AGE_S
@@ -140,17 +140,17 @@ async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> in
     status = 0
     if await _report_other_jobs(client, ids, jobs):
         status = 1
-    elif order is not None and ids and not any(entry.state == RUNNING for entry in entries):
+    elif request is not None and ids and not any(entry.state == RUNNING for entry in entries):
         status = 1
         if "quiet" not in options:
             print(f"scancel: error: Kill job error on job id {ids[0].number}: the job does not run", file=sys.stderr)
 
     # The newest first, or a job would start because the one that it waits for has been cancelled.
     targets = [(job, list(group)) for job, group in groupby(reversed(entries), lambda entry: entry.job)]
-    at_once = CANCELS_AT_ONCE if order is None else 1
+    at_once = CANCELS_AT_ONCE if request is None else 1
     for start in range(0, len(targets), at_once):
         calls = [
-            _cancel_or_signal(client, job, group, order, options) for job, group in targets[start : start + at_once]
+            _cancel_or_signal(client, job, group, request, options) for job, group in targets[start : start + at_once]
         ]
         if not all(await asyncio.gather(*calls)):
             status = 1
@@ -158,7 +158,7 @@ async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> in
 
 
 async def _signal_steps(client: Client, steps: Sequence[JobStep], number: int) -> None:
-    from mesos_actor.features.slurm.shell.steps.orders import signal_step
+    from mesos_actor.features.slurm.shell.steps.requests import signal_step
 
     for step in steps:
         if step.step_id == BATCH:

@@ -11,7 +11,7 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.shell.orders import move_to_top
+from mesos_actor.features.jobs.shell.job_requests import move_to_top
 from mesos_actor.features.jobs.summary import RESTORE_ADVICE, task_id_of
 from mesos_actor.features.slurm import hostlist
 from mesos_actor.features.slurm.allocation import CLUSTER_NAME

@@ -235,4 +235,4 @@ def stop_actors(connection: Connection, namespace: str, role: str, owner: str) -
     key_dir = connection.key_dir
     insecure = connection.insecure
     with Cluster(masters, namespace=namespace, role=role, key_dir=key_dir, insecure=insecure) as cluster:
-        cluster._order(Stop(cluster._token(), owner=owner), connection.timeout_s)
+        cluster._request(Stop(cluster._token(), owner=owner), connection.timeout_s)

@@ -12,7 +12,7 @@ from mesos_actor.features.user_actors.api import Actor
 from mesos_actor.features.user_actors.client import Client, OnAnswer
 from mesos_actor.features.user_actors.cluster import ClassTable, Packed
 from mesos_actor.features.user_actors.directory import Directory
-from mesos_actor.features.user_actors.frames import Assignment, Delegate, FromWorker, LaneAddress, Order
+from mesos_actor.features.user_actors.frames import Assignment, Delegate, FromWorker, LaneAddress, SupervisorRequest
 from mesos_actor.features.user_actors.shell.threaded import ThreadedCluster
 from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
 from mesos_actor.features.user_actors.worker import Worker
@@ -24,7 +24,7 @@ from mesos_actor.runtime.logs import Log
 HERE = "in-process"
 KILL_GRACE_S = 4.0
 BUSY_S = 0.02
-"""The delay before an order that the directory cannot take yet is given again."""
+"""The delay before a request that the directory cannot take yet is sent again."""
 
 
 class InProcessCluster(ThreadedCluster):
@@ -136,12 +136,12 @@ class _Node(ThreadPlatform):
 
     # -- supervision --------------------------------------------------------------------------------------------------
 
-    def order(self, order: Order, timeout_s: float, on_answer: OnAnswer) -> None:
+    def request(self, request: SupervisorRequest, timeout_s: float, on_answer: OnAnswer) -> None:
         answer: Any
         try:
-            answer = self._directory.execute(order, self.now_s)
+            answer = self._directory.execute(request, self.now_s)
         except Unavailable:
-            self.loop.call_later(BUSY_S, self.order, order, timeout_s, on_answer)
+            self.loop.call_later(BUSY_S, self.request, request, timeout_s, on_answer)
             return
         except InvalidInput as error:
             answer = error

@@ -29,7 +29,7 @@ RECOVERY_S = 40
 RERUN_S = 70
 """A rerun takes so long that the next run may fall due meanwhile."""
 NOTICE_S = 3
-"""The record has the end of a job, and this user the answer to an order, at most this late."""
+"""The record has the end of a job, and this user the answer to a request, at most this late."""
 
 
 class CronUser:
@@ -60,7 +60,7 @@ class CronUser:
         return FrameworkId(answer.data.decode() if answer is not None else "")
 
     def _advance(self) -> None:
-        """Note the answers, and give the next order once the one before is answered."""
+        """Note the answers, and send the next request once the one before is answered."""
         world = self._sim.world
         for verb, operation_id in self._requests.items():
             if self._sim.clients.answer(operation_id):
@@ -104,8 +104,8 @@ class CronUser:
             adoption = instructions.AdoptRerun(self._id_from("rerun"), self._repeated.ids[0])
             return Instruct(operation_id, self._job_id, instructions.encode(adoption))
         if verb in ("suspend", "resume"):
-            order = instructions.Suspend() if verb == "suspend" else instructions.Resume()
-            return Instruct(operation_id, self._job_id, instructions.encode(order))
+            request = instructions.Suspend() if verb == "suspend" else instructions.Resume()
+            return Instruct(operation_id, self._job_id, instructions.encode(request))
 
         step = self._step
         task = {"name": "t", "command": ["sleep", f"{step.seconds:g}"], "cpus": 0.25, "mem": 32}

@@ -1,4 +1,4 @@
-"""A person who submits Slurm jobs, gives them orders, and looks at `squeue` until all have ended.
+"""A person who submits Slurm jobs, sends them requests, and looks at `squeue` until all have ended.
 
 The options, the plan, the scheduler and the listing are the real ones. A script is a process that takes some time. On
 several nodes, the script is taken to run a step on each node from its start to its end.
@@ -164,7 +164,7 @@ class SlurmUser:
     def _cancel(self, job: SubmittedJob, index: int | None) -> None:
         if index is None or not job.step.array:
             tasks = list(job.tasks.values())
-            self._order(job, lambda operation_id, job_id: Teardown(job_id, operation_id, CANCELLED))
+            self._request(job, lambda operation_id, job_id: Teardown(job_id, operation_id, CANCELLED))
         else:
             tasks = [job.tasks[index]]
             self._instruct(job, instructions.Cancel(array=str(index)))
@@ -186,10 +186,10 @@ class SlurmUser:
             job.released_s = self._sim.now_s
             self._instruct(job, instructions.Update(hold=False))
 
-    def _instruct(self, job: SubmittedJob, order: instructions.AnyInstruction) -> None:
-        self._order(job, lambda operation_id, job_id: Instruct(operation_id, job_id, instructions.encode(order)))
+    def _instruct(self, job: SubmittedJob, request: instructions.AnyInstruction) -> None:
+        self._request(job, lambda operation_id, job_id: Instruct(operation_id, job_id, instructions.encode(request)))
 
-    def _order(self, job: SubmittedJob, make: Callable[[OperationId, FrameworkId], Message]) -> None:
+    def _request(self, job: SubmittedJob, make: Callable[[OperationId, FrameworkId], Message]) -> None:
         def request(operation_id: OperationId) -> Message | None:
             job_id = self._id_of(job)
             is_live = any(task in self._live for task in job.tasks.values())

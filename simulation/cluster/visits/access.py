@@ -86,20 +86,20 @@ async def invite_guest(operator: Terminal, step: workload.InviteGuest) -> None:
         return hashlib.sha256(f"{guest} {purpose}".encode()).hexdigest()
 
     token = digest_of("token")[:KEY_CHARS]
-    await _order(operator, Invite(operator.new_id(), token, guest, 1, INVITATION_MS, step.valid_ms))
+    await _request(operator, Invite(operator.new_id(), token, guest, 1, INVITATION_MS, step.valid_ms))
     holder = Terminal(operator.sim, INVITED_PRINCIPAL + key_id(token))
-    await _order(holder, Join(holder.new_id(), digest_of("key")[:KEY_CHARS], "laptop"))
+    await _request(holder, Join(holder.new_id(), digest_of("key")[:KEY_CHARS], "laptop"))
     second = await holder.ask(Join(holder.new_id(), digest_of("second key")[:KEY_CHARS], "laptop"))
     expect(not is_done(second), f"an invitation for one key of {guest} has admitted two")
 
-    await _order(operator, SetHttpSecret(operator.new_id(), digest_of("http"), Principal(guest), "http", step.valid_ms))
+    await _request(operator, SetHttpSecret(operator.new_id(), digest_of("http"), Principal(guest), "http", step.valid_ms))
     browser = Terminal(operator.sim, guest)
     session = await browser.ask(SignIn(browser.new_id(), digest_of("session"), link=digest_of("link")))
     expect(not is_done(session), f"{guest} has signed in with a link that was never made")
 
     if not step.valid_ms:
         expect(await operator.query("keys", {"name": guest}), f"{guest} has joined, and is not listed")
-        await _order(operator, RevokeKeys(operator.new_id(), guest))
+        await _request(operator, RevokeKeys(operator.new_id(), guest))
         left = await operator.query("keys", {"name": guest})
         expect(not left, f"{guest} was revoked, and still has {left}")
 
@@ -108,14 +108,14 @@ async def use_secret(terminal: Terminal, role: Role) -> None:
     """A secret must be listed from when it is set until it is removed."""
     name = f"secret-of-{terminal.new_id()}"
     for value in (b"the first value", b"the second value"):
-        await _order(terminal, PutSecret(terminal.new_id(), role, SecretValue(name, value)))
+        await _request(terminal, PutSecret(terminal.new_id(), role, SecretValue(name, value)))
         rows = await terminal.query("secrets", {"name": name})
         expect(len(rows) == 1, f"the secret {name} was set, and is listed as {rows}")
 
-    await _order(terminal, RemoveSecret(terminal.new_id(), role, name))
+    await _request(terminal, RemoveSecret(terminal.new_id(), role, name))
     expect(not await terminal.query("secrets", {"name": name}), f"the secret {name} was removed, and is still listed")
 
 
-async def _order(terminal: Terminal, order: Message) -> None:
-    answer = await terminal.ask(order)
-    expect(is_done(answer), f"{terminal.user} has sent {order!r}, and got {answer!r}")
+async def _request(terminal: Terminal, request: Message) -> None:
+    answer = await terminal.ask(request)
+    expect(is_done(answer), f"{terminal.user} has sent {request!r}, and got {answer!r}")

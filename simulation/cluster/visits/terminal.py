@@ -41,7 +41,7 @@ def expect(is_true: object, text: str) -> None:
 
 
 def is_done(answer: Message) -> bool:
-    """Whether the answer confirms an order."""
+    """Whether the answer confirms a request."""
     return isinstance(answer, OperationResult) and answer.ok
 
 

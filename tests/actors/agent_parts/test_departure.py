@@ -90,8 +90,8 @@ def test_an_operator_cannot_create_a_volume_on_an_ephemeral_host() -> None:
     sim = cluster(0)
     reservation = reserve(Resources.of(disk=8), "lab")
     operations = (reservation, create_volume(reservation.resources, "data", "data"))
-    order = ChangeResources(new_id(sim), add_ephemeral(sim).agent_id, operations)
-    assert "is ephemeral" in str(ask(sim, order, "cluster"))
+    request = ChangeResources(new_id(sim), add_ephemeral(sim).agent_id, operations)
+    assert "is ephemeral" in str(ask(sim, request, "cluster"))
 
 
 def submit_three_lengths(sim: SimCluster) -> Any:

@@ -162,9 +162,9 @@ def test_only_what_exceeds_its_disk_request_counts_against_a_task(bench: Bench) 
     bench.port(RoomMade())
     bench.port(FULL)
 
-    order = only(MakeRoom, bench.port(SandboxSizes((SandboxSize(name, 5 * MIB, 1),))))
+    request = only(MakeRoom, bench.port(SandboxSizes((SandboxSize(name, 5 * MIB, 1),))))
 
-    assert order.excesses == ((name, 2 * MIB),)
+    assert request.excesses == ((name, 2 * MIB),)
 
 
 def test_all_missing_inodes_are_asked_for_at_once(bench: Bench) -> None:

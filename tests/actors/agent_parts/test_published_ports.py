@@ -20,16 +20,16 @@ def test_an_executor_keeps_its_ports_with_the_right_all_and_after_the_table_is_o
     resources = Resources.parse("cpus:1;ports:[7-7]")
     bench = Bench(replace(SETTINGS, resources=resources))
     bench.tell(M1, registered())
-    order = run(custom("a", resources=resources))
-    order = replace(order, framework=replace(order.framework, principal="olga"))
+    request = run(custom("a", resources=resources))
+    request = replace(request, framework=replace(request.framework, principal="olga"))
     rule = AccessRule("olga", users=(":agent",), rights=("all",), network="bridge")
-    bench.tell(M1, UpdateAccess(order.term, AccessTable((rule,), True)))
+    bench.tell(M1, UpdateAccess(request.term, AccessTable((rule,), True)))
 
-    told = bench.tell(M1, order)
+    told = bench.tell(M1, request)
     assert only(LaunchContainer, told).replaces_host_network
     update = only(UpdateContainer, told)
     assert update.resources.ranges("ports") == ((7, 7),)
 
-    bench.tell(M1, UpdateAccess(order.term, AccessTable()))
+    bench.tell(M1, UpdateAccess(request.term, AccessTable()))
     recovered = ContainersRecovered((RecoveredContainer(update.container_id, running=True, pid=5),))
     assert only(UpdateContainer, bench.restart().port(recovered)) == update

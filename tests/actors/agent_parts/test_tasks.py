@@ -34,10 +34,10 @@ from tests.actors.agent_bench import (
 
 def test_a_task_of_the_clusters_key_gets_the_secrets_that_it_names() -> None:
     named, other = SecretValue("named", b"1"), SecretValue("other", b"2")
-    order = run(command("t", command=Command(("true",), secrets=("named",))))
-    order = replace(order, framework=replace(WHO, principal=Principal("cluster")), secrets=(named, other))
+    request = run(command("t", command=Command(("true",), secrets=("named",))))
+    request = replace(request, framework=replace(WHO, principal=Principal("cluster")), secrets=(named, other))
 
-    assert only(LaunchContainer, agent().tell(M1, order)).secrets == (named,)
+    assert only(LaunchContainer, agent().tell(M1, request)).secrets == (named,)
 
 
 @pytest.mark.parametrize(
@@ -46,9 +46,9 @@ def test_a_task_of_the_clusters_key_gets_the_secrets_that_it_names() -> None:
 def test_only_tasks_of_mesos_frameworks_get_mesos_variables(
     capabilities: tuple[str, ...] | None, grace_ms: int, expected: str | None
 ) -> None:
-    order = replace(run(command("t", kill_grace_ms=grace_ms)), framework=replace(WHO, capabilities=capabilities))
+    request = replace(run(command("t", kill_grace_ms=grace_ms)), framework=replace(WHO, capabilities=capabilities))
 
-    launched = only(LaunchContainer, agent(http_endpoint="h:5051").tell(M1, order))
+    launched = only(LaunchContainer, agent(http_endpoint="h:5051").tell(M1, request))
 
     assert launched.env.get("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD") == expected
 
@@ -123,7 +123,7 @@ def test_a_task_that_has_ended_before_the_kill_at_its_time_limit_has_finished() 
     assert updates(bench.port(ContainerExited(container, 0))) == [("t", "FINISHED", "")]
 
 
-def test_a_repeated_order_does_not_start_a_task_that_was_reported_as_dropped() -> None:
+def test_a_repeated_request_does_not_start_a_task_that_was_reported_as_dropped() -> None:
     bench = agent(max_tasks=1)
     container = launch(bench, command("first"))
     assert updates(bench.tell(M1, run(command("second")))) == [("second", "DROPPED", "AGENT_FULL")]

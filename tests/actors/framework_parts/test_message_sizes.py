@@ -11,7 +11,7 @@ import pytest
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import AgentId, ExecutorId
-from mesos_actor.protocol.message_sizes import MAX_ACCEPT_BYTES, MAX_ORDER_BYTES
+from mesos_actor.protocol.message_sizes import MAX_ACCEPT_BYTES, MAX_REQUEST_BYTES
 from mesos_actor.protocol.messages.scheduler import Accept, Reconcile, Refused, ToExecutor
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.transport.codec import MAX_MESSAGE_BYTES
@@ -43,7 +43,7 @@ def refused(bench: Bench, act: Callable[[Framework], None]) -> str:
 
 def test_the_bounds_are_below_that_of_the_transport() -> None:
     assert 2 * MAX_ACCEPT_BYTES <= MAX_MESSAGE_BYTES
-    assert MAX_ORDER_BYTES < MAX_MESSAGE_BYTES
+    assert MAX_REQUEST_BYTES < MAX_MESSAGE_BYTES
 
 
 def test_an_accept_that_is_too_long_is_refused_and_the_offer_stays() -> None:
@@ -90,7 +90,7 @@ def test_tasks_of_a_refused_accept_are_asked_about_at_once() -> None:
         ("message", lambda f: f.message("\ud800", "e", b"")),
     ],
 )
-def test_other_orders_that_cannot_be_sent_are_refused(name: str, act: Callable[[Framework], None]) -> None:
+def test_other_requests_that_cannot_be_sent_are_refused(name: str, act: Callable[[Framework], None]) -> None:
     bench = Bench()
     bench.register()
 
@@ -100,7 +100,7 @@ def test_other_orders_that_cannot_be_sent_are_refused(name: str, act: Callable[[
 def test_the_longest_message_is_sent() -> None:
     bench = Bench()
     bench.register()
-    data = bytes(MAX_ORDER_BYTES - 1_000)
+    data = bytes(MAX_REQUEST_BYTES - 1_000)
 
     effects = bench.acting(lambda f: f.message("a", "e", data))
 

@@ -325,11 +325,11 @@ def test_a_host_without_room_for_the_copy_is_passed_over(monkeypatch: pytest.Mon
     receive = FakeTransfers._receive
     refusing: list[FakeTransfers] = []
 
-    def refuse_on_one_host(port: FakeTransfers, order: RunTransfer) -> TransferReport:
+    def refuse_on_one_host(port: FakeTransfers, request: RunTransfer) -> TransferReport:
         refusing.append(port)
         if port is refusing[0]:
-            return TransferReport(order.move.move_id, error="its disk lacks the space")
-        return receive(port, order)
+            return TransferReport(request.move.move_id, error="its disk lacks the space")
+        return receive(port, request)
 
     monkeypatch.setattr(FakeTransfers, "_receive", refuse_on_one_host)
     drain_first_host(sim)

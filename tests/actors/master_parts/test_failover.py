@@ -554,7 +554,7 @@ def test_agents_are_removed_one_by_one_when_that_is_asked_for() -> None:
 # -- what agents and frameworks make of it ----------------------------------------------------------------------------
 
 
-def test_an_agent_refuses_the_orders_of_an_older_leader_after_its_own_restart_too() -> None:
+def test_an_agent_refuses_the_requests_of_an_older_leader_after_its_own_restart_too() -> None:
     bench = agents.Bench()
     bench.tell(agents.M1, agents.registered())
     again = bench.restart()
@@ -566,8 +566,8 @@ def test_an_agent_refuses_the_orders_of_an_older_leader_after_its_own_restart_to
     assert agents.updates(again.tell(agents.M1, agents.run(agents.command("t"), term=2))) == [
         ("t", "DROPPED", "AGENT_STALE_TERM")
     ]
-    for order in (KillTask(Term(2), agents.F, TaskId("t")), ShutdownFramework(Term(2), agents.F), Ping(Term(2))):
-        assert again.tell(agents.M1, order) == []
+    for request in (KillTask(Term(2), agents.F, TaskId("t")), ShutdownFramework(Term(2), agents.F), Ping(Term(2))):
+        assert again.tell(agents.M1, request) == []
 
 
 def test_an_agent_that_was_sent_to_the_next_leader_asks_it_once() -> None:

@@ -25,7 +25,7 @@ def launched(*tasks: Task, **settings: Any) -> tuple[list[Task], dict[str, str]]
     world.agent()
     framework = world.framework(principal="eve")
     world.launch(framework, world.offers(), *tasks)
-    sent = [one for order in world.take(A, RunTasks) for one in order.tasks]
+    sent = [one for request in world.take(A, RunTasks) for one in request.tasks]
     return sent, {status.task_id: status.message for status in world.updates()}
 
 

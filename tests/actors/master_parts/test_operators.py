@@ -1,4 +1,4 @@
-"""What operators order."""
+"""What operators request."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from mesos_actor.protocol.messages.scheduler import Teardown
 from tests.actors.master_world import World
 
 
-def test_the_log_says_who_gave_an_order() -> None:
+def test_the_log_says_who_sent_a_request() -> None:
     world = World()
     framework, agent_id = world.run()
-    orders = (
+    requests = (
         KillByOperator(OperationId("k"), TaskId("t")),
         SetRoleWeight(OperationId("w"), Role("ads"), 2_000),
         Teardown(framework, OperationId("f")),
         MarkAgentGone(OperationId("a"), agent_id),
     )
-    for order in orders:
-        world.deliver("peer:cli/client", order, principal="cluster")
+    for request in requests:
+        world.deliver("peer:cli/client", request, principal="cluster")
 
     told = {line.event: line.fields["principal"] for line in world.logs if line.event.endswith("_by_order")}
     assert told == dict.fromkeys(
@@ -26,7 +26,7 @@ def test_the_log_says_who_gave_an_order() -> None:
     )
 
 
-def test_a_framework_that_ends_itself_was_not_ordered_to() -> None:
+def test_a_framework_that_ends_itself_was_not_asked_to() -> None:
     world = World()
     framework = world.framework()
     world.deliver("peer:f/framework", Teardown(framework, OperationId("f")))

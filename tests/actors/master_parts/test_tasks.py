@@ -782,15 +782,15 @@ def test_an_operator_kills_by_task_id() -> None:
 
     world.deliver("peer:cli/client", KillByOperator(OperationId("k"), TaskId("t"), grace_ms=0))
 
-    order = world.one(A, KillTask)
-    assert order.grace_ms == 0
-    assert order.killed_by == "cluster"
+    request = world.one(A, KillTask)
+    assert request.grace_ms == 0
+    assert request.killed_by == "cluster"
     assert world.take("peer:cli/client", OperationResult) == [], "the agent may not have heard of it"
-    world.deliver(A, KillTaken(order.framework_id, order.task_id))
+    world.deliver(A, KillTaken(request.framework_id, request.task_id))
     assert world.one("peer:cli/client", OperationResult).ok
 
 
-def test_the_end_of_a_task_answers_the_order_to_kill_it() -> None:
+def test_the_end_of_a_task_answers_the_request_to_kill_it() -> None:
     world = World()
     framework, agent_id = world.run()
     world.deliver("peer:cli/client", KillByOperator(OperationId("k"), TaskId("t")))
@@ -800,7 +800,7 @@ def test_the_end_of_a_task_answers_the_order_to_kill_it() -> None:
     assert world.one("peer:cli/client", OperationResult).ok
 
 
-def test_an_order_that_no_agent_confirms_is_refused_and_repeated() -> None:
+def test_a_request_that_no_agent_confirms_is_refused_and_repeated() -> None:
     world = World()
     world.run()
     world.lose_link("tcp://a:1")
@@ -812,21 +812,21 @@ def test_an_order_that_no_agent_confirms_is_refused_and_repeated() -> None:
     assert result.ok is False
     assert result.reason == "unavailable"
     assert "has not confirmed" in result.text
-    assert not world.master.led.kills.orders
+    assert not world.master.led.kills.requests
 
 
 @pytest.mark.parametrize(("by_operator", "killer"), [(True, "cluster"), (False, "")])
 def test_a_kill_by_another_principal_names_that_principal(by_operator: bool, killer: str) -> None:
     world = World()
     framework, agent_id = world.run()
-    order = KillByOperator(OperationId("k"), TaskId("t")) if by_operator else Kill(framework, TaskId("t"))
-    world.deliver("peer:cli/client" if by_operator else F, order, "cluster" if by_operator else "")
+    request = KillByOperator(OperationId("k"), TaskId("t")) if by_operator else Kill(framework, TaskId("t"))
+    world.deliver("peer:cli/client" if by_operator else F, request, "cluster" if by_operator else "")
 
     world.update(framework, agent_id, TaskState.KILLED)
 
     (status,) = world.updates()
     assert status.killed_by == killer
-    assert ("killed by the order of 'cluster'" in status.message) is by_operator
+    assert ("killed at the request of 'cluster'" in status.message) is by_operator
 
 
 def test_an_ambiguous_task_id_is_refused() -> None:

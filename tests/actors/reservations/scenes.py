@@ -1,4 +1,4 @@
-"""A simulated cluster with a database, and the orders that concern its volume."""
+"""A simulated cluster with a database, and the requests that concern its volume."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ def database(other_host: str = "cpus:4;disk:1000", **keys: Any) -> SimCluster:
     return sim
 
 
-def order(sim: SimCluster, make: Callable[[OperationId], Message]) -> OperationResult:
-    """Give an operator's order, and return its answer."""
+def request(sim: SimCluster, make: Callable[[OperationId], Message]) -> OperationResult:
+    """Send an operator's request, and return its answer."""
     operation_id = sim.clients.ask(make)
     sim.until(lambda: sim.clients.answer(operation_id) is not None)
     answer = sim.clients.answer(operation_id)

@@ -12,7 +12,7 @@ from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.resources.operations import reserve
 from tests.actors.master_parts.problems.listing import rows
-from tests.actors.reservations.scenes import VOLUME, database, order
+from tests.actors.reservations.scenes import VOLUME, database, request
 from tests.simulation.cluster.team_scene import ask
 from tests.simulation.judge.scenes import batch, runs_of
 from tests.simulation.planted.team_scenes import lab
@@ -21,8 +21,8 @@ from tests.simulation.planted.team_scenes import lab
 @pytest.mark.parametrize("drain", [None, Drain(), Drain(force=True)], ids=["cordon", "drain", "forced"])
 def test_only_a_task_that_mounts_a_volume_passes_a_cordon(drain: Drain | None) -> None:
     sim = database("cpus:0.1")
-    order(sim, lambda name: UpdateQuotas(name, (Quota(Role("db"), limits={"cpus": 4_000}),)))
-    order(sim, lambda name: CordonAgent(name, sim.agents[0].agent_id, "disk errors", drain))
+    request(sim, lambda name: UpdateQuotas(name, (Quota(Role("db"), limits={"cpus": 4_000}),)))
+    request(sim, lambda name: CordonAgent(name, sim.agents[0].agent_id, "disk errors", drain))
     backup = batch(10, "backup", 5, role="db", mounts=[f"{VOLUME}:data"])
     backup.file["task"].insert(0, {"name": "other", "command": ["sleep", "1"], "mem": 32})
 
@@ -37,7 +37,7 @@ def test_the_cordon_is_not_blamed_when_a_backup_waits_for_room() -> None:
     sim = database("cpus:0.1")
     sim.play([batch(6, "busy", 30, cpus=3)])
     sim.until(lambda: len(sim.agents[0].running()) == 2)
-    order(sim, lambda name: CordonAgent(name, sim.agents[0].agent_id, "disk errors"))
+    request(sim, lambda name: CordonAgent(name, sim.agents[0].agent_id, "disk errors"))
     sim.play([batch(10, "backup", 5, role="db", mounts=[f"{VOLUME}:data"])])
     sim.run(15)
 
@@ -51,7 +51,7 @@ def test_the_cordon_is_not_blamed_when_a_backup_waits_for_room() -> None:
 def test_a_member_creates_volumes_within_her_quota_and_reserves_nothing_else() -> None:
     sim = lab("cpus:4")
     sim.run(3)
-    order(sim, lambda name: UpdateQuotas(name, (Quota(Role("lab"), limits={"disk": 150_000}),)))
+    request(sim, lambda name: UpdateQuotas(name, (Quota(Role("lab"), limits={"disk": 150_000}),)))
 
     def creation(role: str, name: str) -> plans.Plan:
         return plans.creation(Resources.of(disk=1_000), role, name, 100_000, "data")

@@ -17,7 +17,7 @@ from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
 from mesos_actor.protocol.messages.operations import ChangeResources, MoveVolume
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.testing import SimCluster
-from tests.actors.reservations.scenes import VOLUME, database, order
+from tests.actors.reservations.scenes import VOLUME, database, request
 from tests.protocol.access_rules import rule
 from tests.simulation.cluster.team_scene import ID, ask, rows
 from tests.simulation.judge.scenes import batch, problems, runs_of, service
@@ -27,12 +27,12 @@ EMPTY: tuple[int, list[str]] = (0, [])
 PHASES = ("sending", "received", "sent", "arrived")
 
 
-def move_order(sim: SimCluster, source: int, target: int, operation_id: OperationId = ID) -> MoveVolume:
+def move_request(sim: SimCluster, source: int, target: int, operation_id: OperationId = ID) -> MoveVolume:
     return MoveVolume(operation_id, "db", VOLUME, sim.agents[source].agent_id, sim.agents[target].agent_id)
 
 
 def move(sim: SimCluster, source: int = 0, target: int = 1) -> OperationResult:
-    return order(sim, partial(move_order, sim, source, target))
+    return request(sim, partial(move_request, sim, source, target))
 
 
 def phases(sim: SimCluster) -> list[str]:
@@ -54,7 +54,7 @@ def layout(sim: SimCluster, after_s: float) -> list[tuple[int, list[str]]]:
 def test_all_volumes_of_a_copy_leave_a_draining_host_and_give_its_disk_back() -> None:
     sim = database(volume=[{"name": "data", "size": 100}, {"name": "log", "size": 50}])
     old = sim.agents[0]
-    order(sim, lambda name: CordonAgent(name, old.agent_id, "", Drain()))
+    request(sim, lambda name: CordonAgent(name, old.agent_id, "", Drain()))
 
     assert move(sim).ok
 
@@ -86,7 +86,7 @@ def test_the_old_copy_is_deleted_only_after_the_start() -> None:
 @pytest.mark.parametrize("down_s", [1, 100])
 @pytest.mark.parametrize("victim", ["source", "target", "leader", "all"])
 @pytest.mark.parametrize("phase", PHASES)
-def test_one_copy_is_in_use_after_any_power_cut_and_the_order_can_be_repeated(
+def test_one_copy_is_in_use_after_any_power_cut_and_the_request_can_be_repeated(
     phase: str, victim: str, down_s: int
 ) -> None:
     sim = database()
@@ -123,7 +123,7 @@ def test_a_copy_that_may_be_out_of_date_waits_for_its_owner(phase: str, dead: in
     agent_id = sim.agents[dead].agent_id
     sim.agents[dead].crash(machine=True)
     sim.agents[dead].host.gone = True
-    assert order(sim, lambda name: MarkAgentGone(name, agent_id)).ok
+    assert request(sim, lambda name: MarkAgentGone(name, agent_id)).ok
 
     assert layout(sim, 15)[survivor] == (0, [VOLUME])
     assert f"volume move {VOLUME}" in problems(sim)
@@ -152,26 +152,26 @@ def test_a_full_disk_stops_no_task(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_move_protects_its_volumes_and_a_late_duplicate_does_not_undo_its_cancellation() -> None:
     sim = database()
-    assert ask(sim, "cluster", move_order(sim, 0, 1)).ok
+    assert ask(sim, "cluster", move_request(sim, 0, 1)).ok
     sim.until(lambda: not sim.agents[0].running())
     for agent in sim.agents:
         plan = plans.destruction(agent.actor.resources.volumes["db", VOLUME])
         assert "being moved" in ask(sim, "cluster", ChangeResources(OperationId("x"), agent.agent_id, tuple(plan))).text
 
-    assert ask(sim, "cluster", move_order(sim, 0, 0, OperationId("cancel"))).ok
+    assert ask(sim, "cluster", move_request(sim, 0, 0, OperationId("cancel"))).ok
     assert layout(sim, 5) == [HERE, EMPTY]
-    assert ask(sim, "cluster", move_order(sim, 0, 1)).ok
+    assert ask(sim, "cluster", move_request(sim, 0, 1)).ok
     assert layout(sim, 5) == [HERE, EMPTY]
 
 
 def test_a_member_moves_only_her_teams_volumes_and_stops_only_what_she_may_kill() -> None:
     sim = database()
     teams = (rule("@db", members="ann bob", users=":agent", roles="db"), rule("eve", users=":own", roles="ads"))
-    order(sim, lambda name: ChangeAccess(name, teams))
+    request(sim, lambda name: ChangeAccess(name, teams))
 
-    assert "may not use the role" in ask(sim, "eve", move_order(sim, 0, 1)).text
-    assert "right 'kill'" in ask(sim, "bob", move_order(sim, 0, 1)).text
-    assert ask(sim, "ann", move_order(sim, 0, 1)).ok
+    assert "may not use the role" in ask(sim, "eve", move_request(sim, 0, 1)).text
+    assert "right 'kill'" in ask(sim, "bob", move_request(sim, 0, 1)).text
+    assert ask(sim, "ann", move_request(sim, 0, 1)).ok
     assert layout(sim, 10) == [EMPTY, HERE]
 
 
@@ -190,7 +190,7 @@ def test_a_backup_and_a_service_that_mount_the_volume_follow_it() -> None:
 def full_cluster(task_s: int) -> SimCluster:
     """The database has two cpus, and a long queue takes every other cpu."""
     sim = database(cpus=2)
-    order(sim, lambda name: UpdateQuotas(name, (Quota(Role("db"), limits={"cpus": 2_000}),)))
+    request(sim, lambda name: UpdateQuotas(name, (Quota(Role("db"), limits={"cpus": 2_000}),)))
     sim.play([batch(6, "queue", task_s, "bob", instances=100)])
     sim.until(lambda: len(sim.agents[1].running()) == 4)
     return sim
@@ -250,4 +250,4 @@ def test_a_target_is_refused_if_another_service_has_what_the_definition_needs(ne
     sim.play([service(6, "other", cpus=4, ports={"http": 80, "admin": 1_050})])
     sim.until(lambda: bool(sim.agents[1].running()))
 
-    assert text in ask(sim, "cluster", replace(move_order(sim, 0, 1), needs=Resources.parse(needs))).text
+    assert text in ask(sim, "cluster", replace(move_request(sim, 0, 1), needs=Resources.parse(needs))).text

@@ -56,8 +56,8 @@ class Bench:
     def interrupt(self) -> None:
         self.run.post(INTERRUPT)
 
-    def instruct(self, order: instructions.AnyInstruction) -> OperationResult:
-        data = instructions.encode(order)
+    def instruct(self, instruction: instructions.AnyInstruction) -> OperationResult:
+        data = instructions.encode(instruction)
         asked = self.sim.clients.ask(lambda operation_id: Instruct(operation_id, self.run.framework_id, data))
         self.sim.run(1)
         answer = self.sim.clients.answer(asked)
@@ -411,14 +411,14 @@ def test_a_run_gets_another_width_and_priority_without_losing_contact(capfd: Cap
 
 
 @pytest.mark.parametrize(
-    "order",
+    "instruction",
     [instructions.Update(hold=True), instructions.Update(start_at=9, time_limit=1), instructions.Requeue(("t.0",))],
 )
-def test_what_only_a_submitted_batch_can_do_is_refused_and_changes_nothing(order: instructions.AnyInstruction) -> None:
+def test_what_only_a_submitted_batch_can_do_is_refused_and_changes_nothing(instruction: instructions.AnyInstruction) -> None:
     bench = Bench(lambda _: Run(duration_us=9_000_000))
     bench.until_running()
 
-    assert "start the work with: mesos-actor submit" in bench.instruct(order).text
+    assert "start the work with: mesos-actor submit" in bench.instruct(instruction).text
     assert bench.status() == 0
     assert bench.launches() == 1
 

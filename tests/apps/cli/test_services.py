@@ -20,7 +20,7 @@ from mesos_actor.features.job_client.shell import advice, jobs
 from mesos_actor.features.job_client.shell import services as service_files
 from mesos_actor.features.job_client.shell.access_warnings import SHARED_USER
 from mesos_actor.features.job_client.shell.rollouts import why_blocked
-from mesos_actor.features.jobs.shell import orders
+from mesos_actor.features.jobs.shell import job_requests
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import MesosActorError, Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
@@ -43,7 +43,7 @@ def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, together: int =
         def __init__(self) -> None:
             self.all_asked = asyncio.Barrier(together)
 
-        async def order(self, message: Instruct) -> OperationResult:
+        async def request(self, message: Instruct) -> OperationResult:
             await asyncio.wait_for(self.all_asked.wait(), PATIENCE_S)
             if message.framework_id == "away":
                 raise Unavailable("it is not connected")
@@ -166,7 +166,7 @@ def test_a_framework_that_only_calls_itself_a_service_gets_a_row_and_a_note(
 
 def test_the_note_on_a_frozen_scheduler_does_not_blame_the_masters(monkeypatch: pytest.MonkeyPatch) -> None:
     use_schedulers(monkeypatch, b"{}")
-    monkeypatch.setattr(orders, "START_TIMEOUT_S", 0)
+    monkeypatch.setattr(job_requests, "START_TIMEOUT_S", 0)
 
     (found,) = jobs.describe(Connection("", "", True, 1), [row(framework_id="frozen")])
     assert found["away"].startswith("web: the scheduler did not answer")
@@ -181,8 +181,8 @@ def test_slow_schedulers_are_all_listed_and_are_waited_for_together(monkeypatch:
 
 def test_a_restarting_scheduler_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     use_schedulers(monkeypatch, b"{}")
-    monkeypatch.setattr(orders, "START_TIMEOUT_S", 0.1)
-    monkeypatch.setattr(orders, "RETRY_INTERVAL_S", 0.01)
+    monkeypatch.setattr(job_requests, "START_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(job_requests, "RETRY_INTERVAL_S", 0.01)
 
     began_s = time.monotonic()
     rows = jobs.describe(Connection("", "", True, 1e-9), [row(framework_id="away"), row()])

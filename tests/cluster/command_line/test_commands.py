@@ -88,7 +88,7 @@ def test_kill_ends_a_task_and_its_batch_runs_it_again_without_a_retry(shared: Cl
     assert ended.status == 0, ended
     assert ended.out == f"{framework_id} finished\n", ended
     assert not is_alive(pid)
-    assert "killed by the order of 'cluster'" in shared.ok("why", "victim.0")
+    assert "killed at the request of 'cluster'" in shared.ok("why", "victim.0")
 
 
 def test_an_unknown_name_gives_status_1_and_one_line_in_every_command(shared: Cluster) -> None:

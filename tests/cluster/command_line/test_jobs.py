@@ -160,7 +160,7 @@ def test_a_service_shows_its_addresses_and_a_cron_job_stands_for_its_latest_run(
 
 @pytest.mark.parametrize(("first", "told"), [("cancel", "is cancelled"), ("wait", "has ended already: finished")])
 @pytest.mark.parametrize("shared", ["direct"], indirect=True)  # it patches the command's own process
-def test_cancel_succeeds_if_the_job_ends_just_before_its_order(
+def test_cancel_succeeds_if_the_job_ends_just_before_its_request(
     shared: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: str, told: str
 ) -> None:
     framework_id = shared.batch("racing", shell=f"until [ -e {tmp_path}/go ]; do sleep 0.05; done")

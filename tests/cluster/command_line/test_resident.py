@@ -120,7 +120,7 @@ def test_a_command_outlives_its_resident(served: Cluster, held: str) -> None:
     assert front.ended().status == 0
 
 
-def test_an_order_is_not_repeated_when_its_worker_and_resident_die(served: Cluster) -> None:
+def test_a_request_is_not_repeated_when_its_worker_and_resident_die(served: Cluster) -> None:
     words = ["slurm", "sbatch", "--parsable", "--wait", "--hold", "--job-name", "only-once", "--wrap", "true"]
     front = served.spawn_program("only-once", [*SERVED_ONLY, *words], None)
     job = until(front.out, "the job is submitted").strip()

@@ -146,7 +146,7 @@ def check_keys_without_a_table(cluster: Cluster) -> None:
     shutil.copy(cluster.key_dir / "cluster.pub", nina)
     for name in ("client.key", "cluster.pub"):
         secret = PutSecret(new_id(), Role("*"), SecretValue(name, (nina / name).read_bytes()))
-        Connection(cluster.masters, str(nina), timeout_s=LIMIT_S).order(secret)
+        Connection(cluster.masters, str(nina), timeout_s=LIMIT_S).request(secret)
 
     def nested() -> tuple[bool, int]:
         with mesos_actor.ClusterExecutor() as inner:

@@ -61,7 +61,7 @@ def test_a_host_that_was_removed_in_its_absence_ends_its_tasks(bare: Cluster) ->
     bare.user_env = {}  # the test itself is the operator
     (host,) = bare.json("hosts")
     agent.signal(signal.SIGSTOP)
-    bare.master.kill()  # so that the order to exit has no connection to wait in
+    bare.master.kill()  # so that the request to exit has no connection to wait in
     bare.master.start()
 
     bare.ok("gone", host["agent_id"])

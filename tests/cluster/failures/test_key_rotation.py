@@ -36,7 +36,7 @@ def test_frameworks_executors_and_secrets_outlive_a_rotation(own: Cluster, tmp_p
         shutil.copytree(own.key_dir, tmp_path / "agent-keys", dirs_exist_ok=True)
 
     secret = PutSecret(client.new_id(), Role("*"), SecretValue("db", b"swordfish"))
-    Connection(own.masters, str(own.key_dir), timeout_s=LIMIT_S).order(secret)
+    Connection(own.masters, str(own.key_dir), timeout_s=LIMIT_S).request(secret)
     waiting = own.spawn_cli("run", "--cpus", "0.1", "--shell", "--", f"{gate(tmp_path / 'go')}; echo done")
     with mesos_actor.ClusterExecutor(masters=own.masters, key_dir=own.key_dir, max_workers=1, lane=False) as pool:
         worker = pool.submit(os.getpid).result(LIMIT_S)

@@ -115,7 +115,7 @@ def test_a_follower_is_killed_and_nobody_notices(masters: Masters) -> None:
 
 
 @pytest.mark.thorough
-def test_a_leader_that_was_stopped_steps_down_and_its_orders_count_no_more(masters: Masters, tmp_path: Path) -> None:
+def test_a_leader_that_was_stopped_steps_down_and_its_requests_count_no_more(masters: Masters, tmp_path: Path) -> None:
     masters.start_agent()
     batch = masters.batch("on", shell=f"echo $$ > {tmp_path}/pid; {gate(tmp_path / 'go')}")
     pid = pid_in(tmp_path / "pid")
@@ -125,13 +125,13 @@ def test_a_leader_that_was_stopped_steps_down_and_its_orders_count_no_more(maste
     addresses, keys = credentials(masters.names[old - 1], str(masters.key_dir), False)
 
     async def ask_the_stopped_one() -> list[Message | None]:
-        """Orders that wait in its sockets until it goes on, when it still believes to lead."""
+        """Requests that wait in its sockets until it goes on, when it still believes to lead."""
         async with Client(addresses, keys) as connected:
             await connected.query("status")
             masters.stop(old)
-            orders = SetRoleWeight(new_id(), Role("ads"), 6_666), KillByOperator(new_id(), TaskId("t.0"))
+            requests = SetRoleWeight(new_id(), Role("ads"), 6_666), KillByOperator(new_id(), TaskId("t.0"))
             answers = [
-                asyncio.create_task(connected.ask(addresses[0], order, order.operation_id, LIMIT_S)) for order in orders
+                asyncio.create_task(connected.ask(addresses[0], request, request.operation_id, LIMIT_S)) for request in requests
             ]
             await asyncio.to_thread(masters.until_leader, old)
             await asyncio.to_thread(masters.set_weight, "ads", 2_000)

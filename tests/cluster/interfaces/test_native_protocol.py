@@ -92,7 +92,7 @@ def test_a_revoked_secret_ends_the_subscription(master: str, driver: Peer, secre
     authenticate(driver, "marathon", secret)
     driver.post("Call", SUBSCRIBE)
     framework_id = driver.expect("FrameworkRegistered")["framework_id"]["value"]
-    operator.order(RevokeKeys(new_id(), "marathon"))
+    operator.request(RevokeKeys(new_id(), "marathon"))
 
     def is_removed() -> bool:
         with contextlib.closing(HTTPConnection(master, timeout=LIMIT_S)) as connection:

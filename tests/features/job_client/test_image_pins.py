@@ -47,7 +47,7 @@ class Bench:
     def ask(self, question: Any) -> Any:
         return asyncio.run(question(self))
 
-    async def order(self, request: ResolveImage) -> OperationResult:
+    async def request(self, request: ResolveImage) -> OperationResult:
         answer = ask(self.sim, request)
         self.sim.run(3)
         if not (isinstance(answer, OperationResult) and answer.ok):

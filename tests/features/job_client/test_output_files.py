@@ -56,7 +56,7 @@ class Cluster:
     async def ask(self, *_request: object) -> None:
         """The hosts do not answer the news of a fetch."""
 
-    async def order(self, order: object) -> None:
+    async def request(self, request: object) -> None:
         raise InvalidInput("you may not read the records of this job")
 
     async def page(self, query: object) -> tuple[list[JsonObject], str]:

@@ -1,4 +1,4 @@
-"""The page's actions are orders of the person who reads it, through a gateway and through `mesos-actor page`."""
+"""The page's actions are requests of the person who reads it, through a gateway and through `mesos-actor page`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, get_args, get_type_hints
 import pytest
 
 from mesos_actor.actors.master_parts.access import visibility as client_changes
-from mesos_actor.features.gateway import orders
+from mesos_actor.features.gateway import change_requests
 from mesos_actor.features.page.actions import Action
 from mesos_actor.features.page.local import PageServer
 from mesos_actor.protocol.ids import OperationId
@@ -124,7 +124,7 @@ def test_an_action_beyond_the_readers_rights_is_refused_and_audited(has_own_proc
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "has_own_process"),
     [
-        (orders, "OnBehalf", lambda _id, _principal, _client, order: order, False),
+        (change_requests, "OnBehalf", lambda _id, _principal, _client, request: request, False),
         (client_changes, "_own_table", lambda *_: AccessTable(), True),
     ],
 )

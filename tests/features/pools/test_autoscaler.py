@@ -230,20 +230,20 @@ def test_a_pool_that_may_start_nothing_promises_no_host(is_removed: bool) -> Non
 
 def test_only_operators_define_pools_and_read_their_commands() -> None:
     sim = with_pool()
-    for order in (ApplyPool(new_id(sim), read_pool(FILE)), RemovePool(new_id(sim), "spot")):
-        assert "unauthorized" in str(ask(sim, order, "mallory"))
+    for request in (ApplyPool(new_id(sim), read_pool(FILE)), RemovePool(new_id(sim), "spot")):
+        assert "unauthorized" in str(ask(sim, request, "mallory"))
     assert "file" not in rows(sim, "pools/list", "mallory")[0]
     assert "terminate" in rows(sim, "pools/list", "cluster")[0]["file"]
 
 
-def test_a_late_repeat_of_an_order_changes_nothing() -> None:
+def test_a_late_repeat_of_a_request_changes_nothing() -> None:
     sim = with_pool()
-    orders = (ApplyPool(new_id(sim), read_pool(FILE)), RemovePool(new_id(sim), "spot"))
-    for order in orders:
-        data_of(ask(sim, order, "cluster"))
+    requests = (ApplyPool(new_id(sim), read_pool(FILE)), RemovePool(new_id(sim), "spot"))
+    for request in requests:
+        data_of(ask(sim, request, "cluster"))
     apply(sim, max=1)
-    for order in orders:
-        data_of(ask(sim, order, "cluster"))
+    for request in requests:
+        data_of(ask(sim, request, "cluster"))
         assert [row["max"] for row in rows(sim, "pools/list")] == [1]
 
 

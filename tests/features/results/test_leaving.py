@@ -30,7 +30,7 @@ CONTENT = bytes(range(251)) * 3_000
 ID = OperationId("id")
 
 
-def order(sim: SimCluster, message: Message) -> None:
+def request(sim: SimCluster, message: Message) -> None:
     data_of(ask(sim, message, "cluster"))
 
 
@@ -248,7 +248,7 @@ def test_whole_output_stays_whole_if_its_agent_has_forgotten_saving_it(monkeypat
     assert read(sim, first, "stdout") == CONTENT
 
 
-def test_a_drain_ends_although_its_order_is_repeated_all_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_drain_ends_although_its_request_is_repeated_all_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(saver, "ROUND_SANDBOXES", 1)
     sim = cluster(1)
     assert outcome(sim, batch(sim, ["true"], instances=30)) == "finished"
@@ -258,14 +258,14 @@ def test_a_drain_ends_although_its_order_is_repeated_all_the_time(monkeypatch: p
 
     end_round = saver.Saver._end_round
 
-    def order_again(part: Any, ctx: Any) -> None:
-        """A simulated upload is over before the leader would pass a second order on."""
-        order = part._order
+    def request_again(part: Any, ctx: Any) -> None:
+        """A simulated upload is over before the leader would pass a second request on."""
+        request = part._request
         if len(uploads) < 20:
-            part.vacate(ctx, Vacate(order.term, order.left_ms, order.emptied_us, ctx.now_us))
+            part.vacate(ctx, Vacate(request.term, request.left_ms, request.emptied_us, ctx.now_us))
         end_round(part, ctx)
 
-    monkeypatch.setattr(saver.Saver, "_end_round", order_again)
+    monkeypatch.setattr(saver.Saver, "_end_round", request_again)
     drain(sim, mark_gone=True)
     until_gone(sim)
 
@@ -295,7 +295,7 @@ def test_an_ephemeral_host_saves_without_a_drain() -> None:
 def test_only_the_team_reads_saved_results() -> None:
     sim = cluster(1)
     ads = AccessRule("@ads", (Principal("ann"), Principal("amy")), (":agent",), (Role("ads"),))
-    order(sim, ChangeAccess(ID, (ads, AccessRule("bob", roles=(Role("ml"),)))))
+    request(sim, ChangeAccess(ID, (ads, AccessRule("bob", roles=(Role("ml"),)))))
     first, _ = leave_results(sim)
     drain(sim, mark_gone=True)
     until_gone(sim)
@@ -339,7 +339,7 @@ def test_a_volume_holds_the_host_until_its_loss_is_named(dies: bool) -> None:
     (volume,) = rows(sim, "volumes", "cluster")
     assert problems(sim)["removal-held"]["command"].endswith(f"--lose {volume['volume_id']}")
     assert volume["volume_id"] in ask(sim, MarkAgentGone(ID, agent_id, ()), "cluster").text
-    order(sim, MarkAgentGone(ID, agent_id, (volume["volume_id"],)))
+    request(sim, MarkAgentGone(ID, agent_id, (volume["volume_id"],)))
     assert "removal-held" not in problems(sim)
 
 
@@ -379,7 +379,7 @@ def test_a_host_that_returns_long_after_its_removal_ends_its_tasks() -> None:
     sim.until(lambda: load(sim) == [1])
     agent_id = sim.agents[0].agent_id
     sim.agents[0].crash()
-    order(sim, MarkAgentGone(ID, agent_id))
+    request(sim, MarkAgentGone(ID, agent_id))
     fail_over(sim)
     sim.run(60)
     fail_over(sim)
@@ -394,7 +394,7 @@ def join(sim: SimCluster) -> SimAgent:
     number = len(sim.agents)
     invitation = f"{number:i>40}"
     public = f"{number:k>40}"
-    order(sim, Invite(OperationId(invitation), invitation, "", 1, 60_000))
+    request(sim, Invite(OperationId(invitation), invitation, "", 1, 60_000))
     ask(sim, Join(ID, public, "host"), f"invited:{key_id(invitation)}")
 
     agent = sim.add_agent()

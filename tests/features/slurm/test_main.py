@@ -38,7 +38,7 @@ def test_a_busy_master_is_an_outage_to_those_who_poll(capsys: pytest.CaptureFixt
 
 
 @pytest.mark.slow
-def test_squeue_loads_no_orders() -> None:
+def test_squeue_loads_no_requests() -> None:
     program = "import sys, mesos_actor.features.slurm.shell.squeue; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
 

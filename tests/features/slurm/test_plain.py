@@ -54,7 +54,7 @@ def test_several_tasks_have_a_shortcut_once_the_name_resolves(monkeypatch: pytes
     assert (plan_shortcut(COMMAND, env, hostname) is not None) == (hostname == "known")
 
 
-def test_the_order_of_a_client_of_0_2_0_has_a_stand_in() -> None:
+def test_the_request_of_a_client_of_0_2_0_has_a_stand_in() -> None:
     code = """fifo="$MESOS_SANDBOX/.slurm/control"
 for _ in $(seq 100); do [ -p "$fifo" ] && exec printf "$0" >"$fifo"; sleep 0.1; done; exit 1"""
 

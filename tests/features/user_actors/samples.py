@@ -51,7 +51,7 @@ class Ledger(Actor):
         raise Rejected("not today") if reject else ValueError("spoilt")
 
     def crash(self) -> None:
-        raise ValueError("as ordered")
+        raise ValueError("as requested")
 
     def quit(self) -> None:
         self.stop()

@@ -78,7 +78,7 @@ def test_too_many_failures_end_the_group_and_a_new_spawn_gets_the_state() -> Non
 
     assert [one.state for one in actors.actors()] == ["failed", "failed"]
     assert actors.info(group[0]).restarts == 2
-    with pytest.raises(NotDelivered, match=r"3 times in 30 s .*ValueError: as ordered"):
+    with pytest.raises(NotDelivered, match=r"3 times in 30 s .*ValueError: as requested"):
         group[0].ask(Ledger.read).result()
     assert actors.spawn_group(Ledger, 2, **options)[0].ask(Ledger.read).result() == [1]
 
@@ -280,11 +280,11 @@ def test_the_audit_log_omits_only_an_owners_lookups() -> None:
     sim.until(lambda: sim.clients.answer(asked) is not None)
 
     lines = sim.leader.cluster.audit.lines(None, ())
-    orders = {(line.principal, line.order.split()[0]) for line in lines if line.order.split()[0] != "SubmitJob"}
-    assert orders == {("ada", "Spawn"), ("ada", "Stop"), ("cluster", "Locate")}
+    requests = {(line.principal, line.order.split()[0]) for line in lines if line.order.split()[0] != "SubmitJob"}
+    assert requests == {("ada", "Spawn"), ("ada", "Stop"), ("cluster", "Locate")}
 
 
-def test_masters_that_are_shutting_down_fail_neither_an_order_nor_a_scheduler(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_masters_that_are_shutting_down_fail_neither_a_request_nor_a_scheduler(monkeypatch: pytest.MonkeyPatch) -> None:
     """Once a master's actor has ended, its process answers for it, and names no operation."""
 
     def answer_for_it(_: Replies, ctx: Context, to: Address, about: Message, *_rest: object) -> None:

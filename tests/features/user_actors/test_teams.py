@@ -35,8 +35,8 @@ def test_a_team_cannot_reach_the_actors_of_another(teams: SimCluster) -> None:
     with pytest.raises(NotFound):
         other.lookup("books")
     other.stop("books")
-    orders = (b'{"do": "show"}', b'{"do":"locate"}', b'{"do":"stop","token":"t","names":["books"]}')
-    requests = [Instruct(OperationId(f"order-{n}"), job, data) for n, data in enumerate(orders)]
+    payloads = (b'{"do": "show"}', b'{"do":"locate"}', b'{"do":"stop","token":"t","names":["books"]}')
+    requests = [Instruct(OperationId(f"request-{n}"), job, data) for n, data in enumerate(payloads)]
     for request in (*requests, ReadJob(OperationId("read"), job, 0)):
         answer = ask(teams, request, "wendy")
         assert isinstance(answer, OperationResult | Refused)

@@ -59,8 +59,8 @@ sys.stdin.read()
 
 def probe(check: Check, pid: int = 0) -> Outcome:
     command = Command(("x",), container=ContainerSpec(network="own") if pid else None)
-    order = StartCheck(LaunchContainer(ContainerId("c"), FRAMEWORK, command, Resources()), pid, HEALTH, check)
-    return outcome_of(NetworkProber(order, Targets(Path("/nonexistent"), False)))
+    request = StartCheck(LaunchContainer(ContainerId("c"), FRAMEWORK, command, Resources()), pid, HEALTH, check)
+    return outcome_of(NetworkProber(request, Targets(Path("/nonexistent"), False)))
 
 
 def outcome_of(prober: Prober) -> Outcome:
@@ -255,8 +255,8 @@ def test_an_announced_address_of_another_machine_gets_no_socket(tmp_path: Path) 
 def test_only_a_whole_and_successful_response_gives_a_number(response: bytes, value_milli: int | None) -> None:
     with serving(response) as port:
         check = Check("http", port=port, path="/up")
-        order = StartCheck(LaunchContainer(ContainerId("c"), FRAMEWORK, Command(("x",)), Resources()), 0, "", check)
-        found, _ = outcome_of(HttpGauge(order, Targets(Path("/nonexistent"), has_cgroups=False), [], Gauge(check)))
+        request = StartCheck(LaunchContainer(ContainerId("c"), FRAMEWORK, Command(("x",)), Resources()), 0, "", check)
+        found, _ = outcome_of(HttpGauge(request, Targets(Path("/nonexistent"), has_cgroups=False), [], Gauge(check)))
     assert found == value_milli
 
 

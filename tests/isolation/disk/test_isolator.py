@@ -91,8 +91,8 @@ class Bench:
 
     def prepare(self, container_id: ContainerId, disk_mib: int, **fields: Any) -> Contribution:
         self.sandbox(container_id).mkdir(parents=True, exist_ok=True)
-        order, sandbox = launch(container_id, disk_mib, **fields), str(self.sandbox(container_id))
-        return self.isolator.prepare(order, sandbox)
+        request, sandbox = launch(container_id, disk_mib, **fields), str(self.sandbox(container_id))
+        return self.isolator.prepare(request, sandbox)
 
     def run(self, container_id: ContainerId, disk_mib: int, **fields: Any) -> None:
         self.prepare(container_id, disk_mib, **fields)

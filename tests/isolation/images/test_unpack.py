@@ -16,7 +16,7 @@ from mesos_actor.isolation.images.blob import UnpackLimits
 from mesos_actor.isolation.images.directory import is_whiteout
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.tar import TarReader
-from mesos_actor.isolation.images.unpack import LayerOrder, unpack_here, unpack_in_helper
+from mesos_actor.isolation.images.unpack import LayerRequest, unpack_here, unpack_in_helper
 from tests.isolation.images.image_files import WHAT, archive, link, member, sha, tree_of, unpack
 
 # A process of its own unpacks a layer to the same as a thread of ours, and fails in the same words.
@@ -24,9 +24,9 @@ from tests.isolation.images.image_files import WHAT, archive, link, member, sha,
 LAYER = archive(member("d", mode=0o750), member("d/f", b"x" * 9), link("l", "d"), member("d/.wh.gone", b""))
 
 
-def order(path: Path, blob: bytes, layer: bytes = LAYER, **limits: int) -> LayerOrder:
+def request(path: Path, blob: bytes, layer: bytes = LAYER, **limits: int) -> LayerRequest:
     path.mkdir()
-    return LayerOrder(
+    return LayerRequest(
         what="image 'x': layer 1",
         path=str(path),
         digest=sha(blob),
@@ -38,8 +38,8 @@ def order(path: Path, blob: bytes, layer: bytes = LAYER, **limits: int) -> Layer
 
 def test_both_unpackers_give_the_same_files(tmp_path: Path) -> None:
     blob = gzip.compress(LAYER)
-    here = unpack_here(io.BytesIO(blob), order(tmp_path / "here", blob))
-    apart = unpack_in_helper(io.BytesIO(blob), order(tmp_path / "apart", blob))
+    here = unpack_here(io.BytesIO(blob), request(tmp_path / "here", blob))
+    apart = unpack_in_helper(io.BytesIO(blob), request(tmp_path / "apart", blob))
 
     assert apart == here
     assert tree_of(tmp_path / "apart") == tree_of(tmp_path / "here")
@@ -51,7 +51,7 @@ def test_both_unpackers_give_the_same_errors(tmp_path: Path) -> None:
         # More than a pipe holds: what is read no further must not hold up whoever passes it on.
         big = archive(member("f", os.urandom(1 << 20) if number else bytes(1 << 20)))
         with pytest.raises(ImageError) as caught:
-            unpack_layer(io.BytesIO(big), order(tmp_path / str(number), big, big, max_bytes=10))
+            unpack_layer(io.BytesIO(big), request(tmp_path / str(number), big, big, max_bytes=10))
         told.append(str(caught.value))
 
     assert told[0] == told[1]

@@ -80,8 +80,8 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
 def on_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
     """Download in this process, for tests that are about the cache and not about the helper."""
 
-    def run(program: str, order: dict[str, Any], file: Any, *_: object, **_named: object) -> None:
-        download_process.download(order["url"], file, order["max_bytes"], order["stall_s"], NO_TLS)
+    def run(program: str, request: dict[str, Any], file: Any, *_: object, **_named: object) -> None:
+        download_process.download(request["url"], file, request["max_bytes"], request["stall_s"], NO_TLS)
         file.flush()
 
     monkeypatch.setattr(f"{Downloads.__module__}.run_in_helper", run)

@@ -147,7 +147,7 @@ def test_a_cancelled_pull_does_not_wait_for_a_silent_registry(
 def test_a_pull_ends_when_the_leader_no_longer_asks(
     host: Host, registry: BusyRegistry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pulls, "ORDER_TIMEOUT_US", 100_000)
+    monkeypatch.setattr(pulls, "REQUEST_TIMEOUT_US", 100_000)
     launch = LaunchContainer(ContainerId("lookup"), FrameworkId(""), registry.command("large"), Resources())
     host.send(FindDigest(launch, pulls=True))
 

@@ -159,14 +159,14 @@ def test_an_owner_without_an_account_is_refused(new: Path) -> None:
 async def transfer(old: Path, new: Path) -> tuple[str, str]:
     """Run both sides, pass their reports on as the leader does, and return their digests."""
     move = VolumeMove("m", "db", ("v",), AgentId("a"), AgentId("b"), "sending")
-    order = RunTransfer(move, (), TransferReport("m"), is_unused=True)
+    request = RunTransfer(move, (), TransferReport("m"), is_unused=True)
     surroundings = link.Surroundings("127.0.0.1", Routes(), ranges_beside(new), 0)
-    source = link.Side(order, [old], surroundings)
-    target = link.Side(order, [new], surroundings)
+    source = link.Side(request, [old], surroundings)
+    target = link.Side(request, [new], surroundings)
     tasks = [asyncio.create_task(link.send(source)), asyncio.create_task(link.receive(target))]
     while True:
-        source.order = replace(order, peer=target.report)
-        target.order = replace(order, peer=source.report)
+        source.request = replace(request, peer=target.report)
+        target.request = replace(request, peer=source.report)
         done, _ = await asyncio.wait(tasks, timeout=0.01)
         if done:
             done.pop().result()

@@ -18,7 +18,7 @@ import msgspec
 
 from mesos_actor.runtime.local_processes import LocalProcess
 from mesos_actor.simulation.judge.files import ServiceFile, read_file
-from mesos_actor.simulation.judge.record import JobOrder, JobTrace, Record, Version
+from mesos_actor.simulation.judge.record import JobRequest, JobTrace, Record, Version
 from tests.cluster.real_cluster import LIMIT_S, until
 from tests.isolation.images.image_files import archive, member
 from tests.release.building import ROOT
@@ -151,7 +151,7 @@ class Work:
             if isinstance(job.file, ServiceFile):
                 sent_s = self.now_s()
                 self.laptop.ok("cancel", job.name)
-                job.orders.append(JobOrder(sent_s=sent_s, done_s=self.now_s(), verb="cancel"))
+                job.requests.append(JobRequest(sent_s=sent_s, done_s=self.now_s(), verb="cancel"))
         return f"{sweeps} sweeps, {report['writes']} writes to a store, {self.programs['program'].out().strip()}"
 
     def judge(self, operator: Host) -> str:

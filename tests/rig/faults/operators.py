@@ -17,24 +17,24 @@ from tests.rig.faults.processes import cut_power
 from tests.rig.nodes import Node
 from tests.rig.premises import Premises
 
-ORDER_LIMIT_S = 120
+REQUEST_LIMIT_S = 120
 DRAINS = ((0, ""), (1, ""), (0, "--force --max-grace 100ms"))
 """Deadlines in seconds, with further options."""
 REBOOT_DRAIN_S = 60
 
 
-def _order(premises: Premises, words: str) -> None:
-    premises.operator.run(f"timeout {2 * ORDER_LIMIT_S} mesos-actor {words} --timeout {ORDER_LIMIT_S}s")
+def _request(premises: Premises, words: str) -> None:
+    premises.operator.run(f"timeout {2 * REQUEST_LIMIT_S} mesos-actor {words} --timeout {REQUEST_LIMIT_S}s")
 
 
 @contextlib.contextmanager
-def _keep_work_away(premises: Premises, entry: Cordon, order: str, lifting_order: str) -> Generator[None]:
+def _keep_work_away(premises: Premises, entry: Cordon, request: str, lifting_request: str) -> Generator[None]:
     premises.record.cordons.append(entry)
-    _order(premises, f"{order} {entry.host}")
+    _request(premises, f"{request} {entry.host}")
     entry.done_s = premises.now_s()
     yield
     entry.lifting_s = premises.now_s()
-    _order(premises, f"{lifting_order} {entry.host}")
+    _request(premises, f"{lifting_request} {entry.host}")
     entry.lifted_s = premises.now_s()
 
 
@@ -45,7 +45,7 @@ def cordon(premises: Premises, agent: Node, kills_after_s: float = NEVER) -> con
 
 @contextlib.contextmanager
 def cut_power_and_uncordon(premises: Premises, agent: Node) -> Generator[None]:
-    """A host rests after its third crash. Without the order, the later cuts would meet no task."""
+    """A host rests after its third crash. Without the request, the later cuts would meet no task."""
 
     def end_rest() -> bool:
         (row,) = (row for row in premises.operator.rows("agents") if row["hostname"] == agent.name)
@@ -53,7 +53,7 @@ def cut_power_and_uncordon(premises: Premises, agent: Node) -> Generator[None]:
             premises.say(f"{agent.name} rests, and is uncordoned")
             entry = Cordon(sent_s=premises.now_s(), host=agent.name, lifting_s=premises.now_s())
             premises.record.cordons.append(entry)
-            _order(premises, f"uncordon {agent.name}")
+            _request(premises, f"uncordon {agent.name}")
             entry.lifted_s = premises.now_s()
             return False
         return bool(row["state"] == "active")
@@ -75,9 +75,9 @@ def drain(premises: Premises, agent: Node) -> Generator[None]:
     deadline_s, options = premises.rng.choice(DRAINS)
     watch = premises.rng.choice(("--watch", ""))
 
-    def order_drain() -> bool:
+    def request_drain() -> bool:
         try:
-            _order(premises, f"drain {agent.name} --deadline {deadline_s}s {options} {watch}")
+            _request(premises, f"drain {agent.name} --deadline {deadline_s}s {options} {watch}")
         except ChildProcessError as error:
             if "it is drained when it returns" not in str(error):
                 raise
@@ -85,14 +85,14 @@ def drain(premises: Premises, agent: Node) -> Generator[None]:
         return True
 
     with cordon(premises, agent, deadline_s):
-        wait_until(order_drain, f"{agent.name} is drained", 2 * ORDER_LIMIT_S, pause_s=1)
+        wait_until(request_drain, f"{agent.name} is drained", 2 * REQUEST_LIMIT_S, pause_s=1)
         yield
 
 
 @contextlib.contextmanager
 def drain_and_reboot(premises: Premises, agent: Node) -> Generator[None]:
     with cordon(premises, agent, REBOOT_DRAIN_S):
-        _order(premises, f"drain {agent.name} --deadline {REBOOT_DRAIN_S}s --watch")
+        _request(premises, f"drain {agent.name} --deadline {REBOOT_DRAIN_S}s --watch")
         with cut_power(premises, agent):
             yield
 
@@ -101,7 +101,7 @@ def drain_and_reboot(premises: Premises, agent: Node) -> Generator[None]:
 def reboot_in_turn(premises: Premises, *agents: Node) -> Generator[None]:
     for agent in agents:
         start_s = premises.now_s()
-        agent.host.cli("stop", "--work-dir", agent.name, limit_s=ORDER_LIMIT_S)
+        agent.host.cli("stop", "--work-dir", agent.name, limit_s=REQUEST_LIMIT_S)
         stop = Stop(start_s, premises.now_s())
         with cut_power(premises, agent):
             premises.machines[agent.name].stops += (stop,)
@@ -126,7 +126,7 @@ def lose_host(premises: Premises, agent: Node) -> Generator[None]:
 
     removal = Cordon(sent_s=premises.now_s(), host=agent.name, is_removal=True)
     premises.record.cordons.append(removal)
-    _order(premises, f"gone {agent.name}")
+    _request(premises, f"gone {agent.name}")
     removal.done_s = premises.now_s()
 
 
@@ -134,10 +134,10 @@ def lose_host(premises: Premises, agent: Node) -> Generator[None]:
 def replace_master(premises: Premises, old: Node) -> Generator[None]:
     new = premises.make_master()
     premises.start(new, options=["--join"])
-    _order(premises, f"masters add {new.host.ip}:5050")
+    _request(premises, f"masters add {new.host.ip}:5050")
     premises.nodes.append(new)
     yield
     with premises.away(old):
-        _order(premises, f"masters remove {old.host.ip}:5050")
+        _request(premises, f"masters remove {old.host.ip}:5050")
     premises.nodes.remove(old)
     old.host.switch_off()

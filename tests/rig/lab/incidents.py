@@ -9,7 +9,7 @@ from collections.abc import Generator
 
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.record import (
-    MoveOrder,
+    MoveRequest,
 )
 from tests.cluster.separate_hosts import Host, wait_until
 from tests.rig.faults import disks, links, operators, processes, victims
@@ -71,7 +71,7 @@ def move_volume(premises: Premises) -> Generator[None]:
 
     def try_next_host() -> bool:
         """A host that is full of services is refused at once, since only batch tasks are waited for."""
-        order = MoveOrder(sent_s=premises.now_s(), volume="bio/db.data.0")
+        request = MoveRequest(sent_s=premises.now_s(), volume="bio/db.data.0")
         line = f"mesos-actor volume move db.data.0 --to {next(targets)}"
         ended = owner.attempt(line)
         if "add --new-ports" in ended.stderr:  # a member of etcd keeps the same port there
@@ -80,8 +80,8 @@ def move_volume(premises: Premises) -> Generator[None]:
             return False
 
         assert ended.returncode == 0, f"status {ended.returncode}: {ended.stderr}"
-        order.done_s = premises.now_s()
-        premises.record.moves.append(order)
+        request.done_s = premises.now_s()
+        premises.record.moves.append(request)
         return True
 
     # A move is refused while its hosts are finding a new leader, and the incident before this one has ended a leader.

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from mesos_actor.features.pools.spec import read_pool
 from mesos_actor.simulation.judge.record import (
-    PoolOrder,
+    PoolRequest,
     Rental,
 )
 from tests.rig.premises import Premises, describe_machine
@@ -17,8 +17,8 @@ def open_pool(premises: Premises) -> None:
     premises.operator.run('mkdir -m 700 rack; sed -i "s,RACK,$PWD/rack,g" pool.toml')
     premises.operator.run("mesos-actor pool apply pool.toml")
     pool = read_pool(tomllib.loads((premises.shared / "pool.toml").read_text()))
-    order = PoolOrder(sent_s=0, done_s=premises.now_s(), name=pool.name, pool=pool, template=describe_machine("", 0))
-    premises.record.pools.append(order)
+    request = PoolRequest(sent_s=0, done_s=premises.now_s(), name=pool.name, pool=pool, template=describe_machine("", 0))
+    premises.record.pools.append(request)
 
 
 def serve_pool(premises: Premises) -> None:

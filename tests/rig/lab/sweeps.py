@@ -126,7 +126,7 @@ class Sweeps:
 
         _copy_repository(directory, corpus)
         unfinished = {index for indexes in MISTAKES.values() for index in indexes}
-        if any(order.is_removal and order.done_s < NEVER for order in self._premises.record.cordons):
+        if any(request.is_removal and request.done_s < NEVER for request in self._premises.record.cordons):
             unfinished |= self._accounts.find_successes_on(VANISHING_HOST, sweep.attempts)  # their files are gone
         self._rerun(sweep, unfinished, "--workdir .")
         self._await_end(sweep)

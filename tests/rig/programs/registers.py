@@ -80,7 +80,7 @@ class Weights:
             start_s = time.monotonic()
             outcome: Literal["ok", "fail", "unknown"]
             try:
-                await self.rng.choice(self.clients).order(SetRoleWeight(new_id(), Role(role), value))
+                await self.rng.choice(self.clients).request(SetRoleWeight(new_id(), Role(role), value))
                 outcome = "ok"
             except MesosActorError as error:
                 # A validation error is final; after a timeout or without a leader the outcome is unknown.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mesos_actor.simulation.judge.record import (
-    JobOrder,
+    JobRequest,
 )
 from tests.rig.checks import Claim
 from tests.rig.premises import Person, Premises
@@ -36,8 +36,8 @@ class JobFiles:
 
     def finish(self) -> list[Claim]:
         claims = self._sweeps.finish()
-        order = JobOrder(sent_s=self._premises.now_s(), verb="cancel")
-        self._service.orders.append(order)
+        request = JobRequest(sent_s=self._premises.now_s(), verb="cancel")
+        self._service.requests.append(request)
         self._premises.operator.run("mesos-actor cancel web --timeout 3m")
-        order.done_s = self._premises.now_s()
+        request.done_s = self._premises.now_s()
         return claims

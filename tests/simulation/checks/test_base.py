@@ -48,8 +48,8 @@ def kill_what_saves_its_state() -> None:
     sim.run(5)
 
 
-def lost_order() -> None:
-    """The order to run a task gets lost, and its agent comes back at the same moment; another one is down."""
+def lost_request() -> None:
+    """The request to run a task gets lost, and its agent comes back at the same moment; another one is down."""
     sim = cluster(agents=2)
     mine = sim.add_framework(Holder)
     sim.until(lambda: len(mine.framework.held) == 2, 10)
@@ -62,8 +62,8 @@ def lost_order() -> None:
     sim.check()
 
 
-def lost_order_of_a_dying_leader() -> None:
-    """The order to run a task gets lost, and the leader that had given it dies."""
+def lost_request_of_a_dying_leader() -> None:
+    """The request to run a task gets lost, and the leader that had sent it dies."""
     sim = cluster(agents=1, masters=3)
     mine = sim.add_framework(Holder)
     sim.until(lambda: bool(mine.framework.held), 10)
@@ -117,8 +117,8 @@ def live_without_a_bug(day: Callable[[], None]) -> None:
         (bugs.accepted_resources_are_offered_again, work, "nothing-promised-twice"),
         (bugs.a_kill_frees_at_once, kill, "nothing-promised-twice"),
         (bugs.exit_status_0_is_always_success, kill_what_saves_its_state, "half-is-not-finished"),
-        (bugs.a_missing_task_is_forgotten, lost_order, "no-task-lost"),
-        (bugs.orders_that_got_lost_are_not_asked_about, lost_order_of_a_dying_leader, "no-task-lost"),
+        (bugs.a_missing_task_is_forgotten, lost_request, "no-task-lost"),
+        (bugs.requests_that_got_lost_are_not_asked_about, lost_request_of_a_dying_leader, "no-task-lost"),
         (bugs.the_driver_forgets_what_it_has_heard, lost_acknowledgement, "no-step-back"),
         (bugs.tasks_are_not_recovered, restart, "nothing-kept-is-forgotten"),
         (bugs.an_ended_task_stays_on_disk, restart, "nothing-kept-is-forgotten"),
@@ -236,7 +236,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
 
 
 def test_an_end_that_is_just_being_told_is_not_taken_for_forgotten() -> None:
-    """The order to run a task is held up until its framework is removed: the master learns of its container last."""
+    """The request to run a task is held up until its framework is removed: the master learns of its container last."""
     sim = cluster(agents=1)
     mine = sim.add_framework(Holder)
     sim.until(lambda: bool(mine.framework.held), 10)
@@ -287,7 +287,7 @@ def test_a_task_whose_id_is_used_too_soon_is_not_taken_for_lost() -> None:
 
 
 def test_what_breaks_no_rule_but_never_ends_is_found_by_its_bound(monkeypatch: pytest.MonkeyPatch) -> None:
-    bugs.every_order_is_ignored(monkeypatch)
+    bugs.every_request_is_ignored(monkeypatch)
     sim: SimCluster = cluster(agents=1)
     sim.add_framework(lambda: One(sleep(1)))
     sim.run(5)
@@ -304,12 +304,12 @@ def test_launches_that_a_stuck_launcher_swallows_are_found_by_their_bound(monkey
 
 
 @pytest.mark.slow
-def test_an_order_to_kill_is_not_forgotten_with_its_leader(monkeypatch: pytest.MonkeyPatch) -> None:
-    days.an_order_to_kill_is_on_its_way()
-    bugs.orders_to_kill_are_answered_at_once(monkeypatch)
+def test_a_request_to_kill_is_not_forgotten_with_its_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    days.a_request_to_kill_is_on_its_way()
+    bugs.requests_to_kill_are_answered_at_once(monkeypatch)
 
     with pytest.raises(NotReached):
-        days.an_order_to_kill_is_on_its_way()
+        days.a_request_to_kill_is_on_its_way()
 
 
 def test_the_world_remembers_what_was_broken_and_keeps_quiet_afterwards(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -180,12 +180,12 @@ def test_a_rented_host_stays_for_a_room_and_why_names_that_host() -> None:
     assert first.host == second.host and len(job["kept_on"]) == 1
 
 
-@pytest.mark.parametrize("order", ["scale", "cancel"])
-def test_the_room_is_free_when_the_copy_is_no_longer_wanted(order: str) -> None:
+@pytest.mark.parametrize("change", ["scale", "cancel"])
+def test_the_room_is_free_when_the_copy_is_no_longer_wanted(change: str) -> None:
     sim = hosts("cpus:1")
     db = service(0, "db", backoff="60s")
     end: workload.AnyStep = workload.CancelJob(30 * SECOND_US, "db")
-    if order == "scale":
+    if change == "scale":
         end = workload.OrderJob(30 * SECOND_US, "db", instructions.Scale(0))
     sim.play([db, batch(5, "long", 1_000, user="bo"), *crash(sim, db)[:2], end])
     sim.run(40)

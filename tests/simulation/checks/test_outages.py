@@ -109,7 +109,7 @@ def test_work_that_was_replaced_is_stopped_at_the_return(work: str) -> None:
     assert first.ended_by is EndedBy.SCHEDULER
 
 
-def test_a_restart_that_was_ordered_during_the_outage_reaches_the_copy() -> None:
+def test_a_restart_that_was_requested_during_the_outage_reaches_the_copy() -> None:
     sim = hosts("cpus:2")
     sim.play([service(0, "db"), workload.OrderJob((CUT_S + 40) * SECOND_US, "db", instructions.Restart())])
     cut_off(sim, 0, for_s=60)
@@ -342,8 +342,8 @@ def test_a_service_with_at_most_one_waits_for_a_lasting_host_and_says_so() -> No
 def test_at_most_one_is_refused_while_a_copy_runs_on_an_ephemeral_host() -> None:
     sim = hosts()
     db = service(1, "db")
-    order = workload.OrderJob(CUT_S * SECOND_US, "db", instructions.Apply(db.file | {"at_most_one": True}))
-    sim.play([workload.AddAgent(0, lasts_us=1_000 * SECOND_US), db, order])
+    request = workload.OrderJob(CUT_S * SECOND_US, "db", instructions.Apply(db.file | {"at_most_one": True}))
+    sim.play([workload.AddAgent(0, lasts_us=1_000 * SECOND_US), db, request])
 
     sim.run(CUT_S + 5)
 

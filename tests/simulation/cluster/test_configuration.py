@@ -46,8 +46,8 @@ class Scene:
         self.ids[name] = submit(self.sim, "service", {"name": name, "command": FOREVER, "cpus": 0.1, **fields})
 
     def do(self, name: str, what: str) -> dict[str, Any]:
-        order = Instruct(OperationId(f"do-{self.sim.now_s}"), self.ids[name], json.dumps({"do": what}).encode())
-        shown: dict[str, Any] = json.loads(data_of(ask(self.sim, order)))
+        request = Instruct(OperationId(f"do-{self.sim.now_s}"), self.ids[name], json.dumps({"do": what}).encode())
+        shown: dict[str, Any] = json.loads(data_of(ask(self.sim, request)))
         return shown
 
     def file(self, task_id: str) -> str:

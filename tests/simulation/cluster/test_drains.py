@@ -80,7 +80,7 @@ def test_without_room_a_drain_stops_at_the_minimum(fields: Any, how: Any, left: 
 
 @pytest.mark.parametrize("nth", range(3))
 @pytest.mark.parametrize("link", [("operator", "master"), ("master", "operator")])
-def test_an_order_takes_effect_once_if_it_or_its_reply_is_lost(link: tuple[str, str], nth: int) -> None:
+def test_a_request_takes_effect_once_if_it_or_its_reply_is_lost(link: tuple[str, str], nth: int) -> None:
     sim = start(plan=Plan({(*link, nth): ()}))
     serve(sim, 2)
     drain(sim)

@@ -33,8 +33,8 @@ def key(number: int) -> str:
 
 def invited(user: str = "ann", uses: int = 1, valid_ms: int = HOUR_MS, masters: int = 1, seed: int = 0) -> SimCluster:
     sim = cluster(agents=0, masters=masters, seed=seed)
-    order = sim.clients.ask(lambda name: Invite(name, TOKEN, user, uses, valid_ms))
-    sim.until(lambda: sim.clients.answer(order) is not None)
+    request = sim.clients.ask(lambda name: Invite(name, TOKEN, user, uses, valid_ms))
+    sim.until(lambda: sim.clients.answer(request) is not None)
     return sim
 
 
@@ -149,12 +149,12 @@ def test_an_invalid_or_taken_key_does_not_spend_an_invitation(public: str) -> No
 def test_only_operators_invite_revoke_and_see_the_keys_of_others() -> None:
     sim = invited()
     assert join(sim, key(1)).ok
-    order = Invite(OperationId("i"), key(9), "bob", 1, HOUR_MS)
+    request = Invite(OperationId("i"), key(9), "bob", 1, HOUR_MS)
 
     for principal in ("ann", INVITED, "agent:h/1"):
-        assert {ask(sim, principal, order).reason, revoke(sim, "ann", principal).reason} == {"unauthorized"}
+        assert {ask(sim, principal, request).reason, revoke(sim, "ann", principal).reason} == {"unauthorized"}
     for name in ("cluster", "local", "agent:h", "invited:1", "@ads", "a/b"):
-        assert ask(sim, "cluster", replace(order, user=name)).reason == "invalid"
+        assert ask(sim, "cluster", replace(request, user=name)).reason == "invalid"
     assert [len(rows(sim, principal, "keys")) for principal in ("cluster", "ann", "bob")] == [1, 1, 0]
 
 

@@ -27,8 +27,8 @@ def test_the_life_of_a_key(is_revoked: bool) -> None:
     keys = sim.leader.cluster.keys.keys
     assert [one.user for one in keys.values() if one.framework_id] == ["job:ann"]
 
-    order = RevokeKeys(ID, "ann") if is_revoked else Teardown(job, operation_id=OperationId("end"))
-    assert ask(sim, "cluster", order).ok
+    request = RevokeKeys(ID, "ann") if is_revoked else Teardown(job, operation_id=OperationId("end"))
+    assert ask(sim, "cluster", request).ok
     for _ in range(5):  # later launches do not bring it back
         sim.run(2)
         assert "job:ann" not in sim.leader.cluster.keys.key_holders()

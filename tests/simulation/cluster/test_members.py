@@ -220,10 +220,10 @@ def test_an_owner_who_has_left_can_only_see_and_end_a_service_or_cron_job(team: 
     team.run(10)
     set_team(team, "ann")
 
-    def order(job: FrameworkId, verb: str) -> Any:
+    def request(job: FrameworkId, verb: str) -> Any:
         return ask(team, Instruct(OperationId(verb), job, json.dumps({"do": verb}).encode()), "bob")
 
     for job, verbs in ((wiki, "scale restart retry rollback resume"), (cron, "trigger suspend resume")):
-        assert {order(job, verb).reason for verb in verbs.split()} == {"unauthorized"}
-        assert order(job, "show").ok
-    assert order(wiki, "remove").ok
+        assert {request(job, verb).reason for verb in verbs.split()} == {"unauthorized"}
+        assert request(job, "show").ok
+    assert request(wiki, "remove").ok

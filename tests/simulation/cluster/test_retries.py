@@ -46,7 +46,7 @@ NOT_IN_A_CALM_RUN = {
     "ChangeResources": "its answer is lost in the tests of volumes",
     "MoveVolume": "repeated in the tests of moves",
     "AcceptGang": "lost only in random runs, which draw gangs",
-    "OnBehalf": "the gateway repeats it like any order, and answers 503 after a timeout",
+    "OnBehalf": "the gateway repeats it like any request, and answers 503 after a timeout",
     **dict.fromkeys(("Invite", "RevokeKeys", "UpdateKeys"), "lost in the tests of invitations"),
     **dict.fromkeys(("SetHttpSecret", "SignIn"), "repeated in the tests of logins"),
     **dict.fromkeys(("AskEndpoints", "ServiceEndpoints"), "lost in the tests of configuration"),
@@ -56,7 +56,7 @@ NOT_IN_A_CALM_RUN = {
     "OpenTunnel": "below the simulated network; a connection that gets no tunnel is closed, and made again",
     **dict.fromkeys(("ArrayFinished", "AcknowledgeArray"), "lost in the tests of arrays"),
     "Posted": "stays in its process",
-    "KillTaken": "answers an operator's order, of which a calm run has none; the end of the task answers it, too",
+    "KillTaken": "answers an operator's request, of which a calm run has none; the end of the task answers it, too",
 }
 
 

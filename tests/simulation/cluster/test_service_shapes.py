@@ -31,7 +31,7 @@ def serve(sim: SimCluster, **fields: Any) -> SimFramework:
     return added
 
 
-def order(sim: SimCluster, service: SimFramework, do: str, **fields: Any) -> None:
+def request(sim: SimCluster, service: SimFramework, do: str, **fields: Any) -> None:
     wanted = json.dumps({"do": do, "spec": SPEC | fields} if do == "apply" else {"do": do}).encode()
     sim.clients.ask(lambda operation: Instruct(operation, service.framework.framework_id, wanted))
 
@@ -70,7 +70,7 @@ def test_an_update_of_every_host_keeps_the_copies_until_it_has_succeeded(change:
     sim = cluster(3)
     service = serve(sim, every_host=True)
 
-    order(sim, service, "apply", every_host=True, constraints=[change])
+    request(sim, service, "apply", every_host=True, constraints=[change])
 
     assert fewest(sim, 60) == sum(expected) and load(sim) == expected
 
@@ -94,7 +94,7 @@ def test_a_copy_that_is_cut_off_is_replaced_only_when_it_is_known_to_have_ended(
         home.crash(machine=True)
         sim.clients.ask(lambda operation: MarkAgentGone(operation, agent_id))
     elif ending == "restarted":
-        order(sim, service, "restart")
+        request(sim, service, "restart")
         sim.run(5)
     sim.world.heal()
     sim.run(60)
@@ -116,7 +116,7 @@ def unrest(seed: int) -> None:
             case 2:
                 fail_over(sim)
             case _:
-                order(sim, service, "apply", at_most_one=True, shutdown_delay="5s", env={"STEP": str(step)})
+                request(sim, service, "apply", at_most_one=True, shutdown_delay="5s", env={"STEP": str(step)})
         sim.run(rng.choice([1, 6, 7, 30]))
     sim.world.heal()
     sim.run(LOST_S)

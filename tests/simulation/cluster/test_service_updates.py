@@ -30,9 +30,9 @@ def hosted(first: dict[str, Any], seed: int = 0, well_s: float = 4) -> tuple[Sim
     sim = cluster(agents=2, masters=3, seed=seed)
     began: dict[str, float] = {}
 
-    def passes(order: Any) -> bool:
-        age_s = sim.now_s - began.setdefault(order.launch.container_id, sim.now_s)
-        return order.launch.command.env["SICK"] == "False" or age_s < well_s
+    def passes(request: Any) -> bool:
+        age_s = sim.now_s - began.setdefault(request.launch.container_id, sim.now_s)
+        return request.launch.command.env["SICK"] == "False" or age_s < well_s
 
     for agent in sim.agents:
         agent.probes = passes

@@ -1,4 +1,4 @@
-"""A team cannot outlast an operator's orders: a teardown, a forced drain, an export, a new table or key."""
+"""A team cannot outlast an operator's requests: a teardown, a forced drain, an export, a new table or key."""
 
 from __future__ import annotations
 
@@ -179,9 +179,9 @@ def test_a_secret_that_is_written_as_a_rotation_begins_gets_the_new_key() -> Non
 def test_a_teams_keys_share_the_bound_on_secrets(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_state, "MAX_SECRETS", 1)
     sim = among_teams(0)
-    orders = (("eve", secret("a")), ("mallory", secret("b")), ("mallory", secret("a")), ("ann", secret("c", "ads")))
+    requests = (("eve", secret("a")), ("mallory", secret("b")), ("mallory", secret("a")), ("ann", secret("c", "ads")))
 
-    assert [ask(sim, *one).reason for one in orders] == ["", "full", "", ""]
+    assert [ask(sim, *one).reason for one in requests] == ["", "full", "", ""]
 
 
 def test_a_teams_keys_share_their_half_of_the_pending_writes() -> None:

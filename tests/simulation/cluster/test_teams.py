@@ -72,7 +72,7 @@ def test_a_hostile_team_gains_nothing_through_crashes(seed: int) -> None:
     assert sim.leader.cluster.access.table.rules == RULES and list(sim.leader.cluster.secrets.records) == ["ads/token"]
 
 
-def test_an_order_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
+def test_a_request_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
     sim = teams()
     sim.masters[0].host.fill_disk(True)
     sim.run(5)
@@ -156,9 +156,9 @@ def test_a_team_reads_its_sandboxes_until_it_loses_the_role_even_without_a_leade
 
 @pytest.mark.parametrize("nth", range(5))
 @pytest.mark.parametrize("link", [("operator", "master"), ("master", "operator"), ("master", "agent0")])
-def test_orders_about_teams_take_effect_if_any_one_message_is_lost(link: tuple[str, str], nth: int) -> None:
+def test_requests_about_teams_take_effect_if_any_one_message_is_lost(link: tuple[str, str], nth: int) -> None:
     sim, role = cluster(1, plan=Plan({(*link, nth): ()})), Role("ads")
-    orders: tuple[Callable[[OperationId], Message], ...] = (
+    requests: tuple[Callable[[OperationId], Message], ...] = (
         lambda name: ChangeAccess(name, RULES),
         lambda name: PutSecret(name, role, TOKEN),
         lambda name: RemoveSecret(name, role, TOKEN.name),
@@ -166,8 +166,8 @@ def test_orders_about_teams_take_effect_if_any_one_message_is_lost(link: tuple[s
         lambda name: UpdateTimeLimit(name, TimeLimit("role", role, max_ms=1_000)),
     )
     sim.run(1)
-    for order in orders:
-        name = sim.clients.ask(order)
+    for request in requests:
+        name = sim.clients.ask(request)
         sim.run(15)
         assert (answer := sim.clients.answer(name)) is not None and answer.ok
 
@@ -175,12 +175,12 @@ def test_orders_about_teams_take_effect_if_any_one_message_is_lost(link: tuple[s
     assert sim.agents[0].actor.workload.access.enforced
 
 
-def test_named_operators_give_orders_and_the_audit_log_survives_a_failover() -> None:
+def test_named_operators_send_requests_and_the_audit_log_survives_a_failover() -> None:
     sim = teams(masters=3)
     task = task_of(sim, "ads")
-    orders = (CordonAgent(ID, task.agent_id), KillByOperator(ID, task.task_id, task.framework_id))
+    requests = (CordonAgent(ID, task.agent_id), KillByOperator(ID, task.task_id, task.framework_id))
 
-    answers = [getattr(ask(sim, who, order), "ok", False) for who in ("bob", "olga") for order in orders]
+    answers = [getattr(ask(sim, who, request), "ok", False) for who in ("bob", "olga") for request in requests]
     assert answers == [False, False, True, True]
     assert ask(sim, "olga", ChangeAccess(ID, enforced=False)).reason == "unauthorized"
     sim.run(0.1)
@@ -227,7 +227,7 @@ def test_an_instruction_is_audited_with_its_verb_and_the_name_of_a_visible_job()
     ]
 
 
-def test_a_gateway_shows_each_team_its_own_and_audits_orders_under_the_clients_name() -> None:
+def test_a_gateway_shows_each_team_its_own_and_audits_requests_under_the_clients_name() -> None:
     sim = teams()
     gateway = SimGateway(sim.world, [master.address for master in sim.masters], "gateway")
     sim.run(1)
@@ -405,8 +405,8 @@ def test_no_refusal_names_another_teams_volume() -> None:
     reserved = reserve(Resources.of(cpus="0.001"), "web").resources
     assert ask(sim, "cluster", ChangeResources(ID, agent_id, (ResourceOperation("RESERVE", reserved),))).ok
 
-    order = ChangeResources(ID, agent_id, (ResourceOperation("UNRESERVE", reserved + reserved),))
-    text = ask(sim, "wendy", order).text
+    request = ChangeResources(ID, agent_id, (ResourceOperation("UNRESERVE", reserved + reserved),))
+    text = ask(sim, "wendy", request).text
     assert "does not contain" in text and "payroll" not in text
 
 
@@ -548,7 +548,7 @@ def test_submissions_and_exec_are_audited_and_a_flood_of_signals_hides_no_exec()
         f"StartExec host={host} container_id={task.container_id} command=cat notes",
         "unauthorized",
     ) in lines
-    assert sum(order.startswith("SignalContainer") for _, order, _ in lines) == MAX_HELD
+    assert sum(request.startswith("SignalContainer") for _, request, _ in lines) == MAX_HELD
 
 
 def test_an_http_framework_is_told_which_role_it_may_use() -> None:

@@ -96,7 +96,7 @@ def total(sim: SimCluster) -> Resources:
     return own
 
 
-def order(sim: SimCluster, *operations: ResourceOperation) -> None:
+def request(sim: SimCluster, *operations: ResourceOperation) -> None:
     agent_id = sim.agents[0].agent_id
     sim.clients.ask(lambda operation_id: ChangeResources(operation_id, agent_id, operations))
 
@@ -309,9 +309,9 @@ def test_an_agent_that_is_marked_gone_deletes_nothing_and_names_its_volumes() ->
 # -- operators
 
 
-def test_an_order_is_applied_once_although_its_answer_is_lost_with_the_leader() -> None:
+def test_a_request_is_applied_once_although_its_answer_is_lost_with_the_leader() -> None:
     sim = start()
-    order(sim, RESERVE)
+    request(sim, RESERVE)
     sim.until(lambda: bool(sim.agents[0].actor.resources.record.version))
     sim.master.crash()
     sim.calm()
@@ -320,17 +320,17 @@ def test_an_order_is_applied_once_although_its_answer_is_lost_with_the_leader() 
     assert total(sim).reserved() == RESERVE.result
 
 
-def test_an_order_takes_offered_resources_but_not_used_ones_and_is_all_or_nothing() -> None:
+def test_a_request_takes_offered_resources_but_not_used_ones_and_is_all_or_nothing() -> None:
     sim = start()
     scripted(sim, "db", sleeper("t", Resources()))
-    order(sim, RESERVE, reserve(Resources.of(cpus=4), "db"))
-    order(sim, reserve(Resources.of(cpus=3), "ads"))
+    request(sim, RESERVE, reserve(Resources.of(cpus=4), "db"))
+    request(sim, reserve(Resources.of(cpus=3), "ads"))
     sim.run(2)
 
     assert total(sim).reserved().without_details() == Resources.parse("cpus(ads):3")
 
 
-def test_a_team_may_order_changes_to_its_own_reservations_only() -> None:
+def test_a_team_may_request_changes_to_its_own_reservations_only() -> None:
     table = (
         AccessRule("alice", roles=(Role("db"),)),
         AccessRule("bob", roles=(Role("ads"),)),
@@ -339,17 +339,17 @@ def test_a_team_may_order_changes_to_its_own_reservations_only() -> None:
     access = Access(AccessTable(rules=table, enforced=True))
 
     def allowed(operation: ResourceOperation) -> list[str]:
-        return [one.name for one in table if rules.order_error(access, Principal(one.name), [operation]) is None]
+        return [one.name for one in table if rules.request_error(access, Principal(one.name), [operation]) is None]
 
     assert allowed(RESERVE) == ["olga"]
     assert allowed(destroy_volume(CREATE.result)) == ["alice", "olga"]
-    assert rules.order_error(Access(), Principal("alice"), [CREATE])
+    assert rules.request_error(Access(), Principal("alice"), [CREATE])
 
 
 @pytest.mark.parametrize(("principal", "is_destroyed"), [("alice", True), ("bob", False), ("stranger", False)])
-def test_only_its_team_can_destroy_a_volume_by_order(principal: str, is_destroyed: bool) -> None:
+def test_only_its_team_can_destroy_a_volume_by_request(principal: str, is_destroyed: bool) -> None:
     sim = start()
-    order(sim, RESERVE, CREATE)
+    request(sim, RESERVE, CREATE)
     table = (AccessRule("alice", roles=(Role("db"),)), AccessRule("bob", roles=(Role("db/child"),)))
     sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, table, enforced=True))
     sim.run(1)
@@ -373,7 +373,7 @@ def test_reservations_count_against_a_quota() -> None:
 
 def test_a_volume_is_offered_whole_or_not_at_all_under_a_limit() -> None:
     sim = start()
-    order(sim, RESERVE, CREATE)
+    request(sim, RESERVE, CREATE)
     sim.clients.ask(lambda operation_id: UpdateQuotas(operation_id, (Quota(Role("db/a"), limits={"disk": 50_000}),)))
     sim.run(1)
 

@@ -1,4 +1,4 @@
-"""The search keeps up with the product: each key and each order is drawn, or is said to have no effect on scheduling.
+"""The search keeps up with the product: each key and each request is drawn, or is said to have no effect on scheduling.
 
 If a test here fails for something that you have added, draw it in simulation/drawing and teach simulation/judge what it
 promises. List it below only if it cannot change when, where or how often a task runs.
@@ -20,7 +20,7 @@ from mesos_actor.features.jobs.specs.scale import ScaleTable
 from mesos_actor.features.jobs.specs.services import ServiceSpec, UpdateSpec
 from mesos_actor.features.pools.spec import PoolFile
 from mesos_actor.protocol import instructions
-from mesos_actor.protocol.messages.clients import Order
+from mesos_actor.protocol.messages.clients import ChangeRequest
 from mesos_actor.simulation.cluster.play_jobs import check_job
 from mesos_actor.simulation.cluster.workload import AnyStep
 from mesos_actor.simulation.drawing.queues import draw_queue_scene
@@ -49,7 +49,7 @@ NO_EFFECT: dict[type[msgspec.Struct], set[str]] = {
     PoolFile: {"setup", "program", "masters", "slurm", "ec2"},
     instructions.Update: set(),
 }
-ORDERS: dict[str, type[AnyStep] | None] = {
+REQUESTS: dict[str, type[AnyStep] | None] = {
     "Teardown": workload.CancelJob,
     "KillByOperator": workload.KillTask,
     "MarkAgentGone": workload.MarkGone,
@@ -73,7 +73,7 @@ ORDERS: dict[str, type[AnyStep] | None] = {
     **dict.fromkeys(("TakeOverJob", "RemoveSecret", "Invite", "RevokeKeys")),
     **dict.fromkeys(("SetHttpSecret", "SignIn")),
 }
-"""Each order that an operator can give -> the step that sends it, or None if it has no effect on scheduling."""
+"""Each request that an operator can send -> the step that sends it, or None if it has no effect on scheduling."""
 QUESTIONS = {"show", "plan", "history"}
 SCHEDULERS = {
     "batch": ("batch/engine.py", "batch/scheduler.py"),
@@ -109,11 +109,11 @@ def test_each_key_is_drawn_or_has_no_effect_on_scheduling(schema: type[msgspec.S
     assert set(schema.__struct_fields__) - keys <= NO_EFFECT[schema] <= set(schema.__struct_fields__)
 
 
-def test_each_operators_order_is_drawn_or_has_no_effect_on_scheduling() -> None:
+def test_each_operators_request_is_drawn_or_has_no_effect_on_scheduling() -> None:
     steps = {type(step) for work in drawn() for step in work}
 
-    assert {order.__name__ for order in get_args(Order)} == set(ORDERS)
-    assert set(ORDERS.values()) - steps == {None}
+    assert {request.__name__ for request in get_args(ChangeRequest)} == set(REQUESTS)
+    assert set(REQUESTS.values()) - steps == {None}
 
 
 def test_each_kind_of_step_is_drawn() -> None:
@@ -122,7 +122,7 @@ def test_each_kind_of_step_is_drawn() -> None:
 
 
 @pytest.mark.parametrize("kind", SCHEDULERS)
-def test_each_order_that_a_job_takes_is_drawn(kind: str) -> None:
+def test_each_request_that_a_job_takes_is_drawn(kind: str) -> None:
     source = "".join((ROOT / "features/jobs" / path).read_text() for path in SCHEDULERS[kind])
     named = re.findall(r"instructions\.([A-Z]\w+)", source)
     taken = {name.lower() for name in named if name != "AnyInstruction"}
@@ -132,7 +132,7 @@ def test_each_order_that_a_job_takes_is_drawn(kind: str) -> None:
         names = {step.file["name"] for step in work if isinstance(step, workload.RunJob) and step.kind == kind}
         given |= {step.order.verb() for step in work if isinstance(step, workload.OrderJob) and step.job in names}
         if kind == "cron" and any(isinstance(step, workload.KeepSchedule) and step.rerun_us for step in work):
-            given.add("adoptrerun")  # its user sends the order, which needs the ids of two runs
+            given.add("adoptrerun")  # its user sends the request, which needs the ids of two runs
 
     assert taken - QUESTIONS == given
 

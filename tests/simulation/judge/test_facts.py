@@ -18,5 +18,5 @@ def test_a_preemption_that_was_lost_with_its_leader_counts_only_while_it_could_s
     facts = Facts(sim.read_record())
     (process,) = facts.record.processes
 
-    assert not facts.has_outlived_order(process, 60)
-    assert facts.has_outlived_order(process, 200)
+    assert not facts.has_outlived_request(process, 60)
+    assert facts.has_outlived_request(process, 200)

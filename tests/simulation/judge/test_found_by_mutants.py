@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol import instructions
 from mesos_actor.simulation.drawing.job_files import command
-from mesos_actor.simulation.judge.record import NEVER, EndedBy, MoveOrder, Process, Record, Trouble, TroubleKind
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, MoveRequest, Process, Record, Trouble, TroubleKind
 from mesos_actor.simulation.judge.verdict import judge
 from mesos_actor.testing import SimCluster, workload
 from tests.simulation.judge.scenes import batch, hosts, running_on, service
@@ -117,7 +117,7 @@ def test_a_move_that_was_accepted_begins() -> None:
     record = true_record(hosts("cpus:1;disk:1024", "cpus:1;disk:1024"), 80, store)
     (process,) = record.processes
     (target,) = (host.name for host in record.hosts if host.name != process.host)
-    move = MoveOrder(sent_s=20, done_s=20, volume="shop/db.data.0", target=target)
+    move = MoveRequest(sent_s=20, done_s=20, volume="shop/db.data.0", target=target)
 
     assert "has not begun" in verdict(replace(record, moves=[move]), process)
 

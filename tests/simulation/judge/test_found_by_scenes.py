@@ -141,8 +141,8 @@ def test_probes_that_fail_while_there_is_no_leader_are_a_cause() -> None:
 def test_a_replaced_copy_is_stopped_although_its_kill_was_lost_with_the_leader(cause: str, away_s: int) -> None:
     sim = hosts("cpus:1")
     drain = workload.DrainAgent(20 * SECOND_US, 0, 5 * SECOND_US)
-    order = drain if cause == "drain" else workload.OrderJob(20 * SECOND_US, "web", instructions.Restart())
-    sim.play([service(0, "web"), workload.AddAgent(5 * SECOND_US), order])
+    request = drain if cause == "drain" else workload.OrderJob(20 * SECOND_US, "web", instructions.Restart())
+    sim.play([service(0, "web"), workload.AddAgent(5 * SECOND_US), request])
     sim.run(6)
     for host in ("agent0", "agent1"):
         sim.faults.isolate(host, at_s=21.5, for_s=away_s)

@@ -12,7 +12,7 @@ from mesos_actor.protocol import instructions
 from mesos_actor.simulation.drawing.job_files import command
 from mesos_actor.simulation.judge.files import BatchFile
 from mesos_actor.simulation.judge.promises import Promise
-from mesos_actor.simulation.judge.record import NEVER, EndedBy, MoveOrder, Process
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, MoveRequest, Process
 from mesos_actor.simulation.judge.verdict import judge
 from mesos_actor.testing import workload
 from tests.simulation.judge.scenes import POOL, batch, hosts, running_on, runs_of, service
@@ -292,7 +292,7 @@ def test_no_update_and_no_move_is_owed_to_an_instance_whose_host_is_absent() -> 
     sim.faults.isolate("agent0", at_s=20, for_s=1_000)
     sim.run(500)
     record = sim.read_record()
-    move = MoveOrder(sent_s=340, done_s=340, volume="shop/db.data.0", target="agent1")
+    move = MoveRequest(sent_s=340, done_s=340, volume="shop/db.data.0", target="agent1")
 
     assert judge(record) == []
     assert judge(replace(record, moves=[move])) == []
@@ -305,7 +305,7 @@ def test_a_guarantee_owes_no_preemption_for_other_resources_beyond_its_share(gua
     sim.play([batch(20, "large", 1_000, role="lab", mem=512)])
     sim.run(120)
     record = sim.read_record()
-    quotas = [replace(order, quota=replace(order.quota, guarantees=guarantees)) for order in record.quotas]
+    quotas = [replace(request, quota=replace(request.quota, guarantees=guarantees)) for request in record.quotas]
 
     assert len(record.processes) == 1
     assert judge(replace(record, quotas=quotas)) == []

@@ -21,21 +21,21 @@ JOBS: dict[str, workload.RunJob | workload.Sbatch] = {
     "nodes": workload.Sbatch(SECOND_US, "job", 10_000, nodes=2),
     "service": service(1, "job", instances=2),
 }
-ORDER_US = 12 * SECOND_US
+REQUEST_US = 12 * SECOND_US
 
 
 def start(kind: str, verb: str) -> tuple[SimCluster, Process]:
-    """Run the job on two of three hosts. Return its first task, which gets the order unless that is `replace`."""
+    """Run the job on two of three hosts. Return its first task, which gets the request unless that is `replace`."""
     job = JOBS[kind]
     steps: list[workload.AnyStep] = [job]
     if isinstance(job, workload.Sbatch) and verb == "cancel":
-        steps.append(workload.OrderSlurmJob(ORDER_US, "job", "cancel", 0 if job.array else None))
+        steps.append(workload.OrderSlurmJob(REQUEST_US, "job", "cancel", 0 if job.array else None))
     elif isinstance(job, workload.Sbatch) and verb == "requeue":
-        steps.append(workload.OrderSlurmJob(ORDER_US, "job", "requeue"))
+        steps.append(workload.OrderSlurmJob(REQUEST_US, "job", "requeue"))
     elif verb == "cancel":
-        steps.append(workload.OrderJob(ORDER_US, "job", instructions.Cancel("t.0")))
+        steps.append(workload.OrderJob(REQUEST_US, "job", instructions.Cancel("t.0")))
     elif verb == "requeue":
-        steps.append(workload.OrderJob(ORDER_US, "job", instructions.Requeue(("t.0",))))
+        steps.append(workload.OrderJob(REQUEST_US, "job", instructions.Requeue(("t.0",))))
 
     sim = hosts("cpus:1", "cpus:1", "cpus:1")
     sim.play(steps)
@@ -50,7 +50,7 @@ def running(sim: SimCluster) -> list[str]:
 @pytest.mark.parametrize("away_s", [12, 100])
 @pytest.mark.parametrize("verb", ["cancel", "requeue"])
 @pytest.mark.parametrize("kind", ["batch", "gang", "array", "nodes"])
-def test_an_order_outlasts_the_leader(kind: str, verb: str, away_s: int) -> None:
+def test_a_request_outlasts_the_leader(kind: str, verb: str, away_s: int) -> None:
     sim, first = start(kind, verb)
     sim.faults.isolate(first.host, at_s=11, for_s=away_s)
     sim.faults.crash("master", at_s=15, restart_after_s=1)

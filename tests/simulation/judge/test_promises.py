@@ -20,8 +20,8 @@ from mesos_actor.simulation.judge.record import (
     EndedBy,
     FileLoss,
     Guest,
-    MoveOrder,
-    Order,
+    MoveRequest,
+    Request,
     Process,
     Record,
     Restore,
@@ -203,10 +203,10 @@ def terminated_under_a_task() -> Record:
 def terminated_after_a_higher_max() -> Record:
     """A pool that may only grow has no more right to end a host than before."""
     record = terminated_under_a_task()
-    (order,) = record.pools
-    assert order.pool is not None
-    larger = replace(order, sent_s=2, done_s=2, pool=replace(order.pool, max_hosts=5))
-    return replace(record, pools=[order, larger])
+    (request,) = record.pools
+    assert request.pool is not None
+    larger = replace(request, sent_s=2, done_s=2, pool=replace(request.pool, max_hosts=5))
+    return replace(record, pools=[request, larger])
 
 
 def killed_long_after_scaling() -> Record:
@@ -252,7 +252,7 @@ def cut_off_in_an_orderly_stop() -> Record:
 def moved_without_a_copy() -> Record:
     record = changed(good_day(), "db", 0, end_s=100, ended_by=EndedBy.CRASH, volumes={"*/data": "old"})
     record = repeated(record, "db", 0, start_s=101, end_s=NEVER, volumes={"*/data": "new"})
-    return replace(record, moves=[MoveOrder(sent_s=99, volume="*/data")])
+    return replace(record, moves=[MoveRequest(sent_s=99, volume="*/data")])
 
 
 LIES: list[tuple[Promise, Callable[[], Record]]] = [
@@ -301,7 +301,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.SICK_HOSTS_REST, lambda: sick_between(full_day(), 20, 200)),
     (Promise.STATUS_TELLS, lambda: sick_between(good_day(), 100, 300)),
     (Promise.SLOW_HOSTS_COME_LAST, sweep_stays_on_a_slow_disk),
-    (Promise.RESTORES_REPEAT_NOTHING, lambda: replace(good_day(), restores=[Restore(5, 6, Order(sent_s=NEVER))])),
+    (Promise.RESTORES_REPEAT_NOTHING, lambda: replace(good_day(), restores=[Restore(5, 6, Request(sent_s=NEVER))])),
     (Promise.ALL_COMES_BACK, lambda: changed(good_day(), "dropped", 0, end_s=NEVER)),
     (Promise.STATUS_TELLS, lambda: never_started(good_day(), "db")),
 ]

@@ -56,7 +56,7 @@ export async function act(action) {
     const response = await request("action", {}, null, JSON.stringify(action));
     return response.ok ? "" : (await response.text()) || `The server answered with status ${response.status}`;
   } catch {
-    return "The page's server has not answered; whether the order was carried out is not known";
+    return "The page's server has not answered; whether the request was carried out is not known";
   }
 }
 

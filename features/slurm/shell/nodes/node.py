@@ -173,21 +173,21 @@ def _supervise(job: Allocation, keepers: Keepers, control: int, script_pid: int)
             continue
 
         keepers.reap()
-        order = os.read(control, 1)[0]
-        if order == signal.SIGTERM:
+        request = os.read(control, 1)[0]
+        if request == signal.SIGTERM:
             return _terminate(job, keepers, script_pid, time.monotonic() - started_s)
 
-        if order == signal.SIGCHLD and script_pid:
+        if request == signal.SIGCHLD and script_pid:
             ended_pid, wait_status = os.waitpid(script_pid, os.WNOHANG)
             if ended_pid:
                 return wait_status
-        elif order == signal.SIGWINCH and job.request.warning:  # the agent warns of the time limit
+        elif request == signal.SIGWINCH and job.request.warning:  # the agent warns of the time limit
             number, is_for_shell = job.request.warning
             _deliver(number, script_pid, to_shell=is_for_shell, to_steps=not is_for_shell)
-        elif order in FORWARDED:
-            _deliver(order, script_pid, to_shell=True, to_steps=False)
+        elif request in FORWARDED:
+            _deliver(request, script_pid, to_shell=True, to_steps=False)
         else:  # `scancel` says whom its signal is for
-            _deliver(order % STEPS, script_pid, to_shell=bool(order & SHELL), to_steps=bool(order & STEPS))
+            _deliver(request % STEPS, script_pid, to_shell=bool(request & SHELL), to_steps=bool(request & STEPS))
 
 
 def _deliver(number: int, script_pid: int, *, to_shell: bool, to_steps: bool) -> None:

@@ -41,27 +41,27 @@ MAX_NAME_BYTES = 1 << 10
 
 _STOP_SCRIPT = f"""[ -p "${SANDBOX}/{sandbox.FOLDER}/control" ] && exit
 true 2>/dev/null >"${SANDBOX}/{sandbox.FOLDER}/{sandbox.STOP_MARK}"
-{sandbox.ORDER_STEPS}
+{sandbox.REQUEST_STEPS}
 now=$(date '+%s %Y-%m-%dT%H:%M:%S')
 late_s=$((${{now% *}} - $3))
 [ "${{late_s#-}}" -le {script.LIMIT_TOLERANCE_S} ] && cause='{script.DUE_TO_LIMIT}'
 [ ! -f "$1" ] || printf '%s %s%s ***\\n' "$2" "${{now#* }}" "$cause" >>"$1"
 """
-"""Takes the order for the steps, the file of errors, the start of the line, and the Unix time of the limit. If there is
+"""Takes the request for the steps, the file of errors, the start of the line, and the Unix time of the limit. If there is
 a FIFO, `node` runs after all."""
-_ORDER_SCRIPT = f"""folder="${SANDBOX}/{sandbox.FOLDER}"
+_REQUEST_SCRIPT = f"""folder="${SANDBOX}/{sandbox.FOLDER}"
 for _ in $(seq 100); do
     [ -p "$folder/control" ] && exec printf "$0" >"$folder/control"
     if [ -e "$folder/{sandbox.PLAIN_WRAPPER}" ]; then
-        [ $(($1 & {sandbox.STEPS})) = 0 ] || {sandbox.ORDER_STEPS}
+        [ $(($1 & {sandbox.STEPS})) = 0 ] || {sandbox.REQUEST_STEPS}
         [ $(($1 & {sandbox.SHELL})) = 0 ] || exit {ASKS_FOR_SIGNAL}
         exit 0
     fi
     sleep 0.1
 done
 exit 1"""
-"""Takes the order as a byte and as a number."""
-_ORDERS = {sandbox.order_command(order): order for order in range(sandbox.STEPS, 256)}
+"""Takes the request as a byte and as a number."""
+_REQUESTS = {sandbox.request_command(request): request for request in range(sandbox.STEPS, 256)}
 
 
 class _Passed(msgspec.Struct):
@@ -76,13 +76,13 @@ class _Passed(msgspec.Struct):
 
 
 def plan_stand_in(command: Command) -> StandIn | None:
-    """Return what carries out an order of `scancel`, with or without `node`; None for any other command."""
-    order = _ORDERS.get(command.argv)
-    if order is None:
+    """Return what carries out a request of `scancel`, with or without `node`; None for any other command."""
+    request = _REQUESTS.get(command.argv)
+    if request is None:
         return None
 
-    argv = ("/bin/sh", "-c", _ORDER_SCRIPT, sandbox.escape_order(order), str(order))
-    return StandIn(argv, order % sandbox.STEPS, to_session=bool(order & sandbox.STEPS))
+    argv = ("/bin/sh", "-c", _REQUEST_SCRIPT, sandbox.escape_request(request), str(request))
+    return StandIn(argv, request % sandbox.STEPS, to_session=bool(request & sandbox.STEPS))
 
 
 def plan_shortcut(command: Command, env: Mapping[str, str], hostname: str) -> Shortcut | None:
@@ -195,5 +195,5 @@ def _build_stop_hook(job: Allocation, error_path: str) -> list[str]:
     if job.request.limit_s:
         limit_at_s = round(time.time()) + job.request.limit_s
 
-    order = sandbox.escape_order(sandbox.STOPPING)
-    return ["/bin/sh", "-c", _STOP_SCRIPT, order, error_path, script.begin_cancelled_line(job), str(limit_at_s)]
+    request = sandbox.escape_request(sandbox.STOPPING)
+    return ["/bin/sh", "-c", _STOP_SCRIPT, request, error_path, script.begin_cancelled_line(job), str(limit_at_s)]

@@ -153,9 +153,9 @@ class MesosActorExecutor(BaseExecutor):
         self.log.error("%s: %s", key, why)
         self.fail(key, why)  # the scheduler copies `why` to the task instance's audit log
 
-    def _log_failure(self, order: Future[None]) -> None:
-        if (error := order.exception()) is not None:
-            self.log.warning("An order for adopted tasks has failed: %s", error)
+    def _log_failure(self, request: Future[None]) -> None:
+        if (error := request.exception()) is not None:
+            self.log.warning("A request for adopted tasks has failed: %s", error)
 
     def try_adopt_task_instances(self, tis: Sequence[TaskInstance]) -> Sequence[TaskInstance]:
         """Adopt the running task instances of a scheduler that has ended. Returns the others, which Airflow resets."""

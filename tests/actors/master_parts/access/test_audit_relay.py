@@ -1,4 +1,4 @@
-"""Orders that a master's ports serve reach the leader's audit log."""
+"""Requests that a master's ports serve reach the leader's audit log."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from mesos_actor.testing import cluster
 from tests.actors.master_world import World
 
 
-def test_only_a_holder_of_the_clusters_key_reports_orders() -> None:
+def test_only_a_holder_of_the_clusters_key_reports_requests() -> None:
     world = World()
     world.deliver("peer:c/client", served("cluster", "10.0.0.1", "ReadRegistry"), "eve")
 

@@ -1,4 +1,4 @@
-"""Which messages are orders, and what their lines in the audit log say."""
+"""Which messages are change requests, and what their lines in the audit log say."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_only_an_owners_lookup_of_actors_is_not_audited(principal: str, data: by
 
 
 @pytest.mark.parametrize(("sender", "expected"), [("f", []), ("before", ["Teardown"]), ("after", ["Teardown"])])
-def test_a_teardown_is_an_order_unless_the_framework_ends_itself(sender: str, expected: list[str]) -> None:
+def test_a_teardown_is_a_change_request_unless_the_framework_ends_itself(sender: str, expected: list[str]) -> None:
     world = World()
     _, framework, _ = map(world.framework, ("before", "f", "after"))
 

@@ -22,7 +22,7 @@ def audit_writes(world: World) -> int:
 
 
 @pytest.mark.slow
-def test_a_flood_of_refused_orders_has_one_write_and_bounded_lines() -> None:
+def test_a_flood_of_refused_requests_has_one_write_and_bounded_lines() -> None:
     world = World()
     world.registry_answers = False
     for number in range(2 * MAX_OWN_LINES + 1):

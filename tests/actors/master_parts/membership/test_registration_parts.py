@@ -60,7 +60,7 @@ def test_an_agent_with_more_than_a_message_to_report_registers_again_only_in_par
     monkeypatch: pytest.MonkeyPatch, in_parts: bool
 ) -> None:
     if not in_parts:
-        monkeypatch.setattr(registration, "MAX_ORDER_BYTES", 1 << 30)
+        monkeypatch.setattr(registration, "MAX_REQUEST_BYTES", 1 << 30)
     sim = cluster(agents=1, invariants=in_parts, tolerate_failures=not in_parts)
     for n in range(1, 6):
         sim.add_executor(f"w{n}", Idle)
@@ -76,7 +76,7 @@ def test_an_agent_with_more_than_a_message_to_report_registers_again_only_in_par
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *thorough(range(1, 4))])
 def test_drawn_faults_break_nothing_if_every_registration_has_parts(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    monkeypatch.setattr(registration, "MAX_ORDER_BYTES", 0)
+    monkeypatch.setattr(registration, "MAX_REQUEST_BYTES", 0)
     monkeypatch.setattr(registration, "PART_BYTES", 300)
 
     chores_day(seed)

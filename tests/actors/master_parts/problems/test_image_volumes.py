@@ -63,7 +63,7 @@ def test_an_images_check_decides_readiness_soon_and_also_after_the_agents_restar
 @pytest.mark.parametrize("key", ["health_check", "readiness_check"])
 def test_a_services_own_check_replaces_the_images(key: str) -> None:
     sim = cluster_with(CHECKED)
-    sim.agents[0].probes = lambda order: order.check.argv == ("own",)
+    sim.agents[0].probes = lambda request: request.check.argv == ("own",)
     job = submit(sim, "service", DB | {key: {"command": ["own"]}})
     sim.run(10)
 

@@ -1,4 +1,4 @@
-"""Orders about quotas, from the native protocol and from Mesos' API, and what a new leader does with them."""
+"""Requests about quotas, from the native protocol and from Mesos' API, and what a new leader does with them."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_a_limit_replaces_the_offers_and_is_listed_and_explained() -> None:
         ([Quota(Role("a"), limits={"cpus": -2_000})], "{'cpus': -2}: Negative values not supported"),
     ],
 )
-def test_an_invalid_order_changes_nothing(quotas: list[Quota], text: str) -> None:
+def test_an_invalid_request_changes_nothing(quotas: list[Quota], text: str) -> None:
     world = World()
     world.agent()
     assert text in update(world, *quotas)

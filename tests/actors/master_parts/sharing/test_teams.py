@@ -1,4 +1,4 @@
-"""Colleagues in one team: the limit for each, their shares, their priorities, and the order that sets all at once."""
+"""Colleagues in one team: the limit for each, their shares, their priorities, and the request that sets all at once."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ def present_teams(sim: SimCluster) -> Teams:
 
 
 def apply(sim: SimCluster, before: Teams, after: Teams, principal: str = "cluster") -> Any:
-    order = ApplyTeams(OperationId(f"at-{sim.now_s}"), digest_of(before), dry_run=False, force=False, teams=after)
-    return ask(sim, principal, order)
+    request = ApplyTeams(OperationId(f"at-{sim.now_s}"), digest_of(before), dry_run=False, force=False, teams=after)
+    return ask(sim, principal, request)
 
 
 def restart_master(sim: SimCluster) -> None:
@@ -126,7 +126,7 @@ def test_teams_are_replaced_as_a_whole_and_outlast_the_leader() -> None:
         assert present_teams(sim) == after
 
 
-def test_a_refused_order_changes_nothing() -> None:
+def test_a_refused_request_changes_nothing() -> None:
     sim = lab("cpus:1", rights="roles view")
     before = present_teams(sim)
     invalid = replace(WANTED, time_limits=(TimeLimit("role", "lab", 2_000, 1_000),))
@@ -148,7 +148,7 @@ def test_a_quota_that_would_limit_nobody_is_refused(role: str, advice: str) -> N
     assert present_teams(sim).quotas == ()
 
 
-def test_an_order_of_the_mesos_api_keeps_the_limit_for_each_user() -> None:
+def test_a_request_of_the_mesos_api_keeps_the_limit_for_each_user() -> None:
     sim = lab("cpus:1")
     assert apply(sim, present_teams(sim), WANTED).ok
     assert ask(sim, "cluster", UpdateQuotas(ID, (Quota(LAB),), keeps_user_limits=True)).ok
@@ -162,19 +162,19 @@ def test_the_audit_log_names_the_changed_members_only_to_an_operator() -> None:
     apply(sim, before, WANTED)
     sim.run(10)
 
-    orders = {row["principal"]: row["order"] for row in rows(sim, "cluster", "audit") if "ApplyTeams" in row["order"]}
-    assert orders["cluster"].startswith("ApplyTeams adds=@lab.members:cy removes=@lab.members:bob ")
-    assert "bob" not in orders["eve"]
+    requests = {row["principal"]: row["order"] for row in rows(sim, "cluster", "audit") if "ApplyTeams" in row["order"]}
+    assert requests["cluster"].startswith("ApplyTeams adds=@lab.members:cy removes=@lab.members:bob ")
+    assert "bob" not in requests["eve"]
 
 
-def test_a_repeated_order_succeeds_and_undoes_no_later_one() -> None:
+def test_a_repeated_request_succeeds_and_undoes_no_later_one() -> None:
     sim = lab("cpus:1")
     first = present_teams(sim)
-    order = ApplyTeams(ID, digest_of(first), dry_run=False, force=False, teams=WANTED)
-    assert ask(sim, "cluster", order).ok
+    request = ApplyTeams(ID, digest_of(first), dry_run=False, force=False, teams=WANTED)
+    assert ask(sim, "cluster", request).ok
     restart_master(sim)
-    assert ask(sim, "cluster", order).ok
+    assert ask(sim, "cluster", request).ok
 
     assert apply(sim, WANTED, first).ok
-    assert ask(sim, "cluster", order).ok
+    assert ask(sim, "cluster", request).ok
     assert present_teams(sim) == first

@@ -31,7 +31,7 @@ def partition(name: str, default_s: int = 0, max_s: int = 0) -> TimeLimit:
     return TimeLimit("partition", name, default_s * 1_000, max_s * 1_000)
 
 
-def order(sim: SimCluster, *limits: TimeLimit) -> None:
+def request(sim: SimCluster, *limits: TimeLimit) -> None:
     for limit in limits:
         data_of(ask(sim, UpdateTimeLimit(OperationId(f"limit-{sim.world.events}"), limit), "cluster"))
 
@@ -42,7 +42,7 @@ def partitioned(*limits: TimeLimit, masters: int = 1) -> SimCluster:
     sim.add_agent("cpus:1;mem:1024;ports:[1-9]", {"partition": "debug"})
     sim.add_agent("cpus:1;mem:1024;ports:[1-9];gpus:1", {"partition": "debug,gpu"})
     sim.run(5)
-    order(sim, *limits)
+    request(sim, *limits)
     return sim
 
 
@@ -133,7 +133,7 @@ def test_waiting_jobs_follow_new_limits_and_hosts_also_after_a_failover() -> Non
     assert wanted is not None and wanted.demands[0].time_limit_ms == 100_000
     assert limits_by_host(sim, long) == {}
 
-    order(sim, role("lab"))
+    request(sim, role("lab"))
     sim.add_agent("cpus:2;mem:1024", {"partition": "big"})
     assert limits_by_host(sim, long) == {2: 200}
     assert limits_by_host(sim, wide) == {3: 80}
@@ -163,7 +163,7 @@ class Evader(BuiltInFramework):
 @pytest.mark.parametrize(("first_ms", "later_ms"), [(0, 0), (5_000, 0), (5_000, -1), (5_000, 99_000), (10_001, 0)])
 def test_a_framework_cannot_outlast_the_maximum(limit: TimeLimit, first_ms: int, later_ms: int) -> None:
     sim = cluster(1)
-    order(sim, limit)
+    request(sim, limit)
 
     evader = sim.spawn(Evader(first_ms, later_ms))
     sim.run(12)
@@ -175,7 +175,7 @@ def test_a_framework_cannot_outlast_the_maximum(limit: TimeLimit, first_ms: int,
 
 def test_a_grace_period_cannot_outlast_the_maximum() -> None:
     sim = cluster(1, runs=lambda _launch: Run(duration_us=None, ignores_term=True))
-    order(sim, role("*", max_s=10))
+    request(sim, role("*", max_s=10))
     task = {"name": "t", "command": ["stay"], "time_limit": 2, "kill_grace": "30d"}
     submit(sim, "batch", {"name": "b", "task": [task]})
 
@@ -199,7 +199,7 @@ def test_neither_a_service_nor_a_sidecar_ends_by_the_default() -> None:
 
 def test_commands_get_the_default_and_fail_at_once_above_the_maximum() -> None:
     bench = Bench(1)
-    order(bench.sim, role("*", 5, 10))
+    request(bench.sim, role("*", 5, 10))
 
     too_long = [bench.submit("true", time_limit=11) for _ in range(2)]
     unlimited = bench.submit("sleep", "7")
@@ -332,7 +332,7 @@ def test_a_postponed_command_is_not_cut_short_by_the_default_of_another_partitio
     bench.running("sleep", "20", cpus=1)
     bench.sim.add_agent("cpus:1;mem:1024", {"partition": "debug"})
     bench.sim.run(3)
-    order(bench.sim, *SHORT)
+    request(bench.sim, *SHORT)
 
     run = bench.submit("sleep", "40", mem=32, constraints=costly("a"))
 
@@ -342,7 +342,7 @@ def test_a_postponed_command_is_not_cut_short_by_the_default_of_another_partitio
 @pytest.mark.usefixtures("slow_checks")
 def test_a_postponed_command_starts_soon_on_a_host_that_it_had_to_decline() -> None:
     bench = Bench(2)
-    order(bench.sim, *SHORT)
+    request(bench.sim, *SHORT)
 
     run = bench.submit("true", mem=32, constraints=costly("a"))
 
@@ -352,7 +352,7 @@ def test_a_postponed_command_starts_soon_on_a_host_that_it_had_to_decline() -> N
 @pytest.mark.usefixtures("slow_checks")
 def test_a_command_above_the_maximum_fails_also_if_the_answer_is_postponed() -> None:
     bench = Bench(3)
-    order(bench.sim, role("*", 5, 10))
+    request(bench.sim, role("*", 5, 10))
 
     result = bench.result(bench.submit("true", time_limit=11, mem=32, constraints=costly("a")), within_s=5)
 

@@ -367,7 +367,7 @@ def test_a_call_that_its_lost_worker_had_not_begun_is_run_again() -> None:
 @pytest.mark.parametrize(
     ("begun", "known", "again"), [(False, False, True), (True, False, False), (False, True, False)]
 )
-def test_a_call_whose_order_was_lost_with_a_master_is_run_again(begun: bool, known: bool, again: bool) -> None:
+def test_a_call_whose_request_was_lost_with_a_master_is_run_again(begun: bool, known: bool, again: bool) -> None:
     bench = Bench()
     bench.submit(1)
     (task,) = bench.offer()

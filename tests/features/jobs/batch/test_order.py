@@ -34,9 +34,9 @@ def batch(**group: Any) -> Batch:
 def watched() -> tuple[SimCluster, list[Task]]:
     sim, sent = cluster(1, resources="cpus:2;mem:1024;ports:[31000-31009]"), list[Task]()
 
-    def note(_host: str, order: Message) -> None:
-        assert isinstance(order, RunTasks)
-        sent.extend(tasks_in(order))
+    def note(_host: str, request: Message) -> None:
+        assert isinstance(request, RunTasks)
+        sent.extend(tasks_in(request))
 
     sim.world.listen(RunTasks, note)
     return sim, sent

@@ -42,14 +42,14 @@ class Bench:
     def __init__(self, groups: list[dict[str, Any]], failing: tuple[int, ...] = (), **keys: Any) -> None:
         self.failing = list(failing)
         self.starts: list[Start] = []
-        self.orders: list[RunTasks] = []
+        self.requests: list[RunTasks] = []
         self.sim = cluster(agents=2, resources="cpus:2;mem:1024", runs=self._behave)
-        self.sim.world.listen(RunTasks, self._note_order)
+        self.sim.world.listen(RunTasks, self._note_request)
         self.job = submit(self.sim, "batch", {"name": "b", "task": groups, **keys})
 
-    def _note_order(self, _host: str, order: Message) -> None:
-        assert isinstance(order, RunTasks)
-        self.orders.append(order)
+    def _note_request(self, _host: str, request: Message) -> None:
+        assert isinstance(request, RunTasks)
+        self.requests.append(request)
 
     def _behave(self, launch: LaunchContainer) -> Run:
         number = int(launch.command.env.get("LINK", launch.command.env[INDEX]))
@@ -84,7 +84,7 @@ class Bench:
         return max(sum(0 <= now - then < TASK_US for then in times_us) for now in times_us if now >= since_us)
 
     def sent(self) -> list[Task]:
-        return [task for order in self.orders for task in tasks_in(order)]
+        return [task for request in self.requests for task in tasks_in(request)]
 
 
 def array(instances: int, **keys: Any) -> list[dict[str, Any]]:
@@ -162,7 +162,7 @@ def test_output_files_travel_in_arrays_if_the_agent_can_name_them(repeats: int) 
     assert bench.finish() == "finished"
     assert all(start.command.output_files[0].name == str(start.number) * repeats for start in bench.starts)
     assert any(task.queued for task in bench.sent())
-    assert any(order.queued_indexes for order in bench.orders) is (repeats == 1)
+    assert any(request.queued_indexes for request in bench.requests) is (repeats == 1)
 
 
 # -- chains ------------------------------------------------------------------------------------------------------------

@@ -60,12 +60,12 @@ class StoreScene(Scene):
         self.sim.world.schedule.after(for_s * 1_000_000, uncordon)
 
     def move(self, index: int, keeps_ports: bool = True) -> str:
-        """Order a move to the spare host, and return the refusal."""
+        """Request a move to the spare host, and return the refusal."""
         hosts = self.host_of(index).agent_id, self.spare_host().agent_id
-        order = MoveVolume(
+        request = MoveVolume(
             OperationId(f"m{self.sim.now_s}"), "shop", f"db.data.{index}", *hosts, keeps_ports=keeps_ports
         )
-        return ask(self.sim, order, "cluster").text
+        return ask(self.sim, request, "cluster").text
 
     def stopped(self, name: str = "db") -> list[str]:
         """The tasks that were killed."""

@@ -34,9 +34,9 @@ def test_an_earlier_version_that_is_applied_again_and_fails_gives_way_to_the_lat
     assert clock.service.trial.failed_version == 0
 
 
-@pytest.mark.parametrize("order", ["apply", "roll back"])
+@pytest.mark.parametrize("change", ["apply", "roll back"])
 @pytest.mark.parametrize("old_task", ["ready", "unready", "ended", "starting again"])
-def test_a_change_of_course_never_ends_the_only_ready_task_of_a_copy(order: str, old_task: str) -> None:
+def test_a_change_of_course_never_ends_the_only_ready_task_of_a_copy(change: str, old_task: str) -> None:
     clock = applied()
     service = clock.service
     clock.step()
@@ -47,7 +47,7 @@ def test_a_change_of_course_never_ends_the_only_ready_task_of_a_copy(order: str,
     if old_task == "starting again":
         assert [task.task_id for task in service.place(offer(), clock.now)] == ["web.0.3"]
 
-    if order == "apply":
+    if change == "apply":
         service.apply(spec(env={"V": "3"}))
     else:
         service.roll_back()

@@ -127,9 +127,9 @@ def test_a_move_finds_the_ports_of_a_service_whose_name_begins_like_another() ->
     scene.apply("web", ports={"http": 100}, constraints=[f"hostname=={target.name}"])
     scene.apply("db.logs", ports=["client"], volume=VOLUME, constraints=[f"hostname=={source.name}"])
     scene.apply("db.logs", ports=["client"], volume=VOLUME)
-    order = MoveVolume(OperationId("m"), "shop", "db.logs.data.0", source.agent_id, target.agent_id, keeps_ports=True)
+    request = MoveVolume(OperationId("m"), "shop", "db.logs.data.0", source.agent_id, target.agent_id, keeps_ports=True)
 
-    assert "port 100 is taken there" in ask(scene.sim, order, "cluster").text
+    assert "port 100 is taken there" in ask(scene.sim, request, "cluster").text
 
 
 def test_a_move_leaves_the_volume_of_a_service_whose_name_begins_alike() -> None:
@@ -153,9 +153,9 @@ def test_a_move_takes_a_volume_whose_name_continues_another_services_name() -> N
     scene.apply("shop.logs", volume=VOLUME, constraints=here)
     scene.apply("shop", volume=VOLUME | {"name": "logs.x"}, constraints=here)
     scene.apply("shop", volume=VOLUME | {"name": "logs.x"})
-    order = MoveVolume(OperationId("m"), "shop", "shop.logs.x.0", source.agent_id, target.agent_id)
+    request = MoveVolume(OperationId("m"), "shop", "shop.logs.x.0", source.agent_id, target.agent_id)
 
-    assert ask(scene.sim, order, "cluster").text == ""
+    assert ask(scene.sim, request, "cluster").text == ""
     scene.sim.run(60)
 
     homes = {row["volume_id"]: row["agent_id"] for row in rows(scene.sim, "volumes")}
@@ -170,9 +170,9 @@ def test_a_move_obeys_the_constraints_of_a_stopped_service_with_a_dot_in_its_nam
     keys = {"volume": VOLUME, "constraints": [f"hostname=={source.name}"]}
     scene.apply("shop.logs", **keys)
     scene.apply("shop.logs", instances=0, **keys)
-    order = MoveVolume(OperationId("m"), "shop", "shop.logs.data.0", source.agent_id, scene.spare_host().agent_id)
+    request = MoveVolume(OperationId("m"), "shop", "shop.logs.data.0", source.agent_id, scene.spare_host().agent_id)
 
-    assert f"hostname=={source.name}" in ask(scene.sim, order, "cluster").text
+    assert f"hostname=={source.name}" in ask(scene.sim, request, "cluster").text
 
 
 @pytest.mark.parametrize("client", CLIENTS)

@@ -22,9 +22,9 @@ class Registry:
     def __init__(self) -> None:
         self.pulls: list[tuple[Any, FindDigest]] = []
 
-    def receive(self, port: Any, order: FindDigest) -> None:
-        if not order.is_repeat:
-            self.pulls.append((port, order))
+    def receive(self, port: Any, request: FindDigest) -> None:
+        if not request.is_repeat:
+            self.pulls.append((port, request))
 
     def answer(self, scene: Scene, error: str = "") -> None:
         while self.pulls:

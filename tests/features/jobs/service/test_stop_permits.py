@@ -47,7 +47,7 @@ def test_a_stop_waits_while_a_host_is_silent_says_why_and_can_be_forced(stop: st
 
 
 @pytest.mark.parametrize(("first", "second"), [*permutations(STOPS, 2), ("drain", "drain")])
-def test_stops_that_are_ordered_at_once_take_turns(first: str, second: str) -> None:
+def test_stops_that_are_requested_at_once_take_turns(first: str, second: str) -> None:
     scene = StoreScene()
 
     STOPS[first](scene, 1)
@@ -63,7 +63,7 @@ def test_stops_that_are_ordered_at_once_take_turns(first: str, second: str) -> N
 def test_members_that_await_an_election_are_not_stopped_as_being_down_anyway() -> None:
     scene = StoreScene()
     for agent in scene.sim.agents:
-        agent.probes = lambda _order: False
+        agent.probes = lambda _request: False
     scene.sim.run(10)
 
     assert "min_instances" in scene.move(0)
@@ -127,7 +127,7 @@ def test_an_election_lets_neither_an_update_nor_its_rollback_stop_a_member(chang
     scene.change(**change)
     before = scene.stopped()
 
-    scene.host_of(0).probes = lambda _order: False
+    scene.host_of(0).probes = lambda _request: False
     scene.sim.run(8)
     scene.host_of(2).crash(machine=True)
     scene.sim.run(2)

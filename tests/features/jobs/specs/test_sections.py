@@ -53,8 +53,8 @@ def test_an_update_keeps_the_old_copy_until_the_new_one_is_ready(gets_ready: boo
     service = sim.spawn(lambda: Service(service_spec(WEB)))
     sim.run(1)
     changed = {**WEB, "readiness_check": {"shell": "false"}, "update": {"start_within": 60}}
-    order = json.dumps({"do": "apply", "spec": changed}).encode()
-    sim.clients.ask(lambda operation_id: Instruct(operation_id, service.framework_id, order))
+    request = json.dumps({"do": "apply", "spec": changed}).encode()
+    sim.clients.ask(lambda operation_id: Instruct(operation_id, service.framework_id, request))
     sim.run(10)
     service.crash()
     service.start()

@@ -182,7 +182,7 @@ def test_nothing_is_told_of_a_cluster_that_nobody_leads(cluster: Cluster) -> Non
     assert cluster.ask("/health").status == 200
 
 
-def test_an_order_is_said_again_until_a_leader_answers(cluster: Cluster) -> None:
+def test_a_request_is_said_again_until_a_leader_answers(cluster: Cluster) -> None:
     cluster.leads = False
     exchange = cluster.begin("/weights", b'[{"role":"w","weight":2}]', "PUT")
     assert cluster.to_http == []
@@ -218,7 +218,7 @@ def test_a_slow_leader_gets_a_request_once_for_each_connection(
     assert len(copies) == (2 if is_link_lost else 1)
 
 
-def test_an_order_that_nobody_answers_is_given_up(cluster: Cluster) -> None:
+def test_a_request_that_nobody_answers_is_given_up(cluster: Cluster) -> None:
     cluster.leads = False
     cluster.begin("/weights", b'[{"role":"w","weight":2}]', "PUT")
     cluster.gateway.feed.leader = type(cluster.gateway.feed.leader)("")

@@ -1,4 +1,4 @@
-"""The operator API: reads, orders to the master, streams of events, and what the cluster cannot do."""
+"""The operator API: reads, requests to the master, streams of events, and what the cluster cannot do."""
 
 from __future__ import annotations
 
@@ -147,7 +147,7 @@ def without_empty_lists(value: Any) -> Any:
     return [without_empty_lists(one) for one in value] if isinstance(value, list) else value
 
 
-def test_an_order_that_the_leader_cannot_read_or_refuses_late_does_not_hide_the_leader() -> None:
+def test_a_request_that_the_leader_cannot_read_or_refuses_late_does_not_hide_the_leader() -> None:
     cluster = Cluster()
     refused = cluster.call("UPDATE_WEIGHTS", {"weight_infos": [{"role": "r" * 1_001, "weight": 1}]})
     leader = cluster.gateway.feed.leader

@@ -1,4 +1,4 @@
-"""Master and agent find out about orders that never arrived: what each asks, and what the other answers."""
+"""Master and agent find out about requests that never arrived: what each asks, and what the other answers."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Orders: changes that HTTP clients request and the leader carries out.
+"""Change requests: changes that HTTP clients ask for and the leader carries out.
 
-An order is retried under the same operation id until a leader answers, so it takes effect once. A leader that is only
+A request is retried under the same operation id until a leader answers, so it takes effect once. A leader that is only
 slow gets no copies, which would make it slower.
 """
 
@@ -16,7 +16,7 @@ from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import timer
 from mesos_actor.features.gateway.answers import CallError, answer
 from mesos_actor.features.gateway.mirroring.feed import Feed
-from mesos_actor.protocol.access import ORDER_RIGHTS
+from mesos_actor.protocol.access import REQUEST_RIGHTS
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.message_sizes import encoded
@@ -26,13 +26,13 @@ from mesos_actor.protocol.messages.http import HttpRequest
 from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
 from mesos_actor.protocol.senders import Sender
 
-MAX_ORDERS = 10_000
+MAX_REQUESTS = 10_000
 """Limit on messages that await the leader's answer; further requests get 503."""
 RETRY_US = 2 * SECOND_US
 LOST_US = 20 * SECOND_US
-"""An order is sent to the same leader again after this time, because a master forgets some when its term ends."""
+"""A request is sent to the same leader again after this time, because a master forgets some when its term ends."""
 TIMEOUT_US = 60 * SECOND_US
-"""Timeout of an order, after which the client gets 503."""
+"""Timeout of a request, after which the client gets 503."""
 STATUSES = {"unauthorized": 403, "conflict": 409, "full": 503, "unavailable": 503}
 """HTTP status for each refusal reason; the default is 400."""
 
@@ -42,8 +42,8 @@ def status_of(reason: str) -> int:
     return STATUSES.get(reason, 400)
 
 
-class _Order(Struct, eq=False):
-    """One request, which may need several messages."""
+class _ChangeRequest(Struct, eq=False):
+    """One HTTP request, which may need several messages."""
 
     request: HttpRequest
     deadline_us: int
@@ -56,13 +56,13 @@ class _Order(Struct, eq=False):
     repeat_at_us: int = 0
 
 
-class Orders:
-    """Tracks and retries pending orders."""
+class ChangeRequests:
+    """Tracks and retries pending requests."""
 
     def __init__(self, feed: Feed) -> None:
         self._mirror = feed.mirror
         self._feed = feed
-        self._orders: dict[OperationId, _Order] = {}
+        self._change_requests: dict[OperationId, _ChangeRequest] = {}
 
     def submit(
         self,
@@ -76,87 +76,87 @@ class Orders:
         first refusal's reason.
 
         The leader authorizes and audits each message as one of the client's. Raises CallError if one exceeds a limit of
-        the protocol, or too many orders are pending.
+        the protocol, or too many requests are pending.
         """
         access = self._mirror.access
         # With `as_client`, the process's own key is the client's.
         audits = self._mirror.state.master is not None and not self._mirror.question.as_client
         kind = type(messages[0]).__name__ if messages else ""
-        if access.order_error(request.principal, kind):
+        if access.request_error(request.principal, kind):
             if not messages or not (audits or kind == "Teardown"):
-                raise CallError(403)  # the leader would take the order as ours
-            if kind in ORDER_RIGHTS:
+                raise CallError(403)  # the leader would take the request as ours
+            if kind in REQUEST_RIGHTS:
                 messages = messages[:1]  # one refusal is enough for the audit log, and fills no queue
         try:
             for message in messages:
                 encoded(kind, message)  # the leader's refusal of an unreadable message names no operation
         except LocalError as error:
             raise CallError(400, str(error)) from None
-        owners = (order.request.principal for order in self._orders.values())
-        if access.is_full_for(request.principal, len(self._orders) + len(messages) - 1, MAX_ORDERS, owners):
-            raise CallError(503, f"{len(self._orders)} orders wait for the leading master; try again later")
-        if not self._orders:  # restarting a running timer would postpone the retries of earlier orders
-            ctx.set_timer("orders", RETRY_US)
-        order = _Order(replace(request, body=b"", headers={}), ctx.now_us + TIMEOUT_US, success, status_of)
+        owners = (change.request.principal for change in self._change_requests.values())
+        if access.is_full_for(request.principal, len(self._change_requests) + len(messages) - 1, MAX_REQUESTS, owners):
+            raise CallError(503, f"{len(self._change_requests)} requests wait for the leading master; try again later")
+        if not self._change_requests:  # restarting a running timer would postpone the retries of earlier requests
+            ctx.set_timer("requests", RETRY_US)
+        change = _ChangeRequest(replace(request, body=b"", headers={}), ctx.now_us + TIMEOUT_US, success, status_of)
         for message in messages:
             operation_id = OperationId(f"http-{ctx.rng.getrandbits(128):032x}")
             own = replace(message, operation_id=operation_id)
-            order.waiting[operation_id] = (
+            change.waiting[operation_id] = (
                 OnBehalf(operation_id, request.principal, request.peer, own) if audits else own
             )
-            self._orders[operation_id] = order
+            self._change_requests[operation_id] = change
         if not messages:
             answer(ctx, request, 200, "")
             return
-        self._send(ctx, order)
+        self._send(ctx, change)
 
-    def _send(self, ctx: Context, order: _Order) -> None:
+    def _send(self, ctx: Context, change: _ChangeRequest) -> None:
         feed = self._feed
-        is_with_leader = order.contact == feed.contacts and ctx.now_us < order.repeat_at_us
+        is_with_leader = change.contact == feed.contacts and ctx.now_us < change.repeat_at_us
         if not feed.leader or is_with_leader:
             return
 
-        order.contact = feed.contacts
-        order.repeat_at_us = ctx.now_us + LOST_US
-        for message in order.waiting.values():
+        change.contact = feed.contacts
+        change.repeat_at_us = ctx.now_us + LOST_US
+        for message in change.waiting.values():
             ctx.send(feed.leader, message)
 
-    @timer("orders")
+    @timer("requests")
     def retry(self, ctx: Context, _rest: str) -> None:
-        """Send the pending orders that the current leader lacks, and fail those that timed out."""
-        for order in dict.fromkeys(self._orders.values()):
-            if ctx.now_us < order.deadline_us:
-                self._send(ctx, order)
+        """Send the pending requests that the current leader lacks, and fail those that timed out."""
+        for change in dict.fromkeys(self._change_requests.values()):
+            if ctx.now_us < change.deadline_us:
+                self._send(ctx, change)
                 continue
-            text = "No leading master has answered; whether the order was carried out is not known"
-            for operation_id in list(order.waiting):
+            text = "No leading master has answered; whether the request was carried out is not known"
+            for operation_id in list(change.waiting):
                 self._done(ctx, operation_id, (503, text))
-        if self._orders:
-            ctx.set_timer("orders", RETRY_US)
+        if self._change_requests:
+            ctx.set_timer("requests", RETRY_US)
 
     @handles(OperationResult, sender=Sender.ASKED)
     def on_result(self, ctx: Context, _sender: Address, message: OperationResult) -> None:
         """Record the result of one message."""
-        if order := self._orders.get(message.operation_id):
-            problem = None if message.ok else (order.status_of(message.reason), message.text)
+        if change := self._change_requests.get(message.operation_id):
+            problem = None if message.ok else (change.status_of(message.reason), message.text)
             self._done(ctx, message.operation_id, problem)
 
     def refused(self, ctx: Context, message: Refused) -> bool:
-        """Handle a refusal and return whether it concerns an order. After a leader change the order stays pending."""
-        order = self._orders.get(message.operation_id)
-        if order is None:
+        """Handle a refusal and return whether it concerns a request. After a leader change the request stays pending."""
+        change = self._change_requests.get(message.operation_id)
+        if change is None:
             return False
         if message.reason in ASK_ELSEWHERE:
-            order.repeat_at_us = 0
+            change.repeat_at_us = 0
         else:
-            self._done(ctx, message.operation_id, (order.status_of(message.reason), message.text))
+            self._done(ctx, message.operation_id, (change.status_of(message.reason), message.text))
         return True
 
     def _done(self, ctx: Context, operation_id: OperationId, problem: tuple[int, str] | None) -> None:
-        order = self._orders.pop(operation_id, None)
-        if order is None:
+        change = self._change_requests.pop(operation_id, None)
+        if change is None:
             return
-        del order.waiting[operation_id]
-        order.problem = order.problem or problem
-        if not order.waiting:
-            answer(ctx, order.request, *(order.problem or (order.success, "")))
+        del change.waiting[operation_id]
+        change.problem = change.problem or problem
+        if not change.waiting:
+            answer(ctx, change.request, *(change.problem or (change.success, "")))

@@ -44,7 +44,7 @@ OPEN = "share"
 
 
 class OnlyTheLeaderIsObeyed(ClusterInvariant):
-    """Fencing: an agent that has heard of a term launches nothing that a leader of an older term has ordered."""
+    """Fencing: an agent that has heard of a term launches nothing that a leader of an older term has requested."""
 
     name = "only-the-leader-is-obeyed"
     looks_at = ("start", Registered, RunTasks, LaunchContainer, LaunchTasks)
@@ -53,7 +53,7 @@ class OnlyTheLeaderIsObeyed(ClusterInvariant):
         super().__init__(sim)
         #: agent -> the highest term that its current process has seen
         self._terms: dict[str, int] = {}
-        #: agent -> task ordered only by a stale leader -> that leader's term
+        #: agent -> task requested only by a stale leader -> that leader's term
         self._stale: dict[str, dict[TaskKey, int]] = {}
 
     def look(self, event: Event) -> None:
@@ -70,13 +70,13 @@ class OnlyTheLeaderIsObeyed(ClusterInvariant):
         elif event.kind == "start":
             self._terms.pop(host, None)
         elif isinstance(message, RunTasks):
-            self._ordered(host, message)
+            self._requested(host, message)
         elif isinstance(message, Registered):
             agent = self.agent_on(host)
             if agent is not None and agent.up and agent.actor.registration.master == event.sender:
                 self._terms[host] = max(self._terms.get(host, 0), message.term)
 
-    def _ordered(self, host: str, message: RunTasks) -> None:
+    def _requested(self, host: str, message: RunTasks) -> None:
         newest = self._terms.get(host, 0)
         stale = self._stale.setdefault(host, {})
         for task in tasks_in(message):
@@ -95,7 +95,7 @@ class OnlyTheLeaderIsObeyed(ClusterInvariant):
         term = self._stale.get(agent, {}).get(key)
         if term is not None:
             known = self._terms[agent]
-            self.fail(f"{agent} begins {key[1]}, which a leader of term {term} ordered; it knows of term {known}")
+            self.fail(f"{agent} begins {key[1]}, which a leader of term {term} requested; it knows of term {known}")
 
 
 GPU_COUNT_US = 5_500_000

@@ -26,7 +26,7 @@ for _ in $(seq 50); do
     for fifo in "srun-$1" "step-$1"-*; do [ -p "$fifo" ] && exec printf "$0" 1<>"$fifo"; done
     sleep 0.1
 done"""
-"""Takes the order as a byte, and the step's number. A step without a FIFO is about to make one, or has just ended."""
+"""Takes the request as a byte, and the step's number. A step without a FIFO is about to make one, or has just ended."""
 
 
 async def find_tasks(client: Client, step: JobStep) -> list[TaskRow]:
@@ -60,5 +60,5 @@ async def signal_step(client: Client, step: JobStep, number: int) -> None:
     """Signal the tasks of a numbered step. Its `srun` passes that on, also to nodes that are away or still starting.
     Raises MesosActorError."""
     first_task, *_ = await find_tasks(client, step)
-    order = sandbox.escape_order(sandbox.STEPS + number)
-    await read_output(client, first_task, Command(("/bin/sh", "-c", _SIGNAL_SCRIPT, order, step.step_id)))
+    request = sandbox.escape_request(sandbox.STEPS + number)
+    await read_output(client, first_task, Command(("/bin/sh", "-c", _SIGNAL_SCRIPT, request, step.step_id)))

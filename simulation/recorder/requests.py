@@ -1,4 +1,4 @@
-"""Reads from the wire what people have submitted and ordered, and when the cluster has confirmed it.
+"""Reads from the wire what people have submitted and requested, and when the cluster has confirmed it.
 
 So the judge sees a job however it has come: by a step of a workload, from a test's own client, or from a cron job.
 """
@@ -49,17 +49,17 @@ from mesos_actor.simulation.judge.record import (
     Cordon,
     CronJob,
     Host,
-    JobOrder,
+    JobRequest,
     JobTrace,
-    MoveOrder,
-    Order,
-    PoolOrder,
+    MoveRequest,
+    Request,
+    PoolRequest,
     Problem,
-    QuotaOrder,
+    QuotaRequest,
     Record,
-    SecretOrder,
+    SecretRequest,
     StatusAnswer,
-    TimeLimitOrder,
+    TimeLimitRequest,
     Version,
 )
 from mesos_actor.simulation.recorder.ledger import ports_of
@@ -70,30 +70,30 @@ OF_GROUPS = ("time_limit", "max_running")
 """The keys of `update JOB` that apply to every group of the batch."""
 UNCERTAIN = ("unavailable", "unknown-framework")
 """The reasons of a failed operation after which its sender tries again."""
-ORDERS = (
+REQUESTS = (
     *(SubmitJob, Instruct, Teardown, KillByOperator, OnBehalf, CordonAgent, UncordonAgent, ChangeMaintenance),
     *(MarkAgentGone, UpdateQuotas, UpdateTimeLimit, SetRoleWeight, ApplyPool, RemovePool, MoveVolume, ChangeResources),
     *(ApplyTeams, ReleaseRestored, PutSecret, RemoveSecret),
 )
 
 
-class _Request(NamedTuple):
-    """A request, what it has added to the record, and what its confirmation adds."""
+class _Operation(NamedTuple):
+    """An operation, what it has added to the record, and what its confirmation adds."""
 
     message: Message
-    orders: list[Order]
+    requests: list[Request]
     when_done: list[Callable[[OperationResult], None]]
 
 
-class Orders:
-    """Fills a record with jobs and orders."""
+class Requests:
+    """Fills a record with jobs and requests."""
 
     def __init__(self, sim: SimCluster, record: Record) -> None:
         self._sim = sim
         self._record = record
-        self._releases: list[Order] = []
-        self._requests: dict[str, _Request] = {}
-        self._refused: set[Order] = set()
+        self._releases: list[Request] = []
+        self._operations: dict[str, _Operation] = {}
+        self._refused: set[Request] = set()
         #: The operations that a master has answered with one of `UNCERTAIN`, or that were sent again.
         self._uncertain: set[str] = set()
         self._jobs: dict[str, JobTrace] = {}
@@ -101,11 +101,11 @@ class Orders:
         self._attached: dict[SimFramework, JobTrace] = {}
         self._cron_runs: set[JobTrace] = set()
         self._cron_users: dict[str, str] = {}
-        #: The latest file of each job as its owner would write it, with all orders applied.
+        #: The latest file of each job as its owner would write it, with all requests applied.
         self._data: dict[JobTrace, dict[str, Any]] = {}
         self._hosts: dict[str, str] = {}
         self._questions: set[str] = set()
-        for kind in ORDERS:
+        for kind in REQUESTS:
             sim.world.listen(kind, self._on_request)
         sim.world.listen(OperationResult, self._on_result)
         sim.world.listen(Refused, self._on_refusal)
@@ -150,7 +150,7 @@ class Orders:
         self.look()
         record = self._record
         for job in record.jobs:
-            job.orders = self._accepted(job.orders)
+            job.requests = self._accepted(job.requests)
             job.versions = [job.versions[0], *self._accepted(job.versions[1:])]
         return msgspec.structs.replace(
             record,
@@ -162,43 +162,43 @@ class Orders:
             pools=self._accepted(record.pools),
         )
 
-    def releases(self) -> list[Order]:
+    def releases(self) -> list[Request]:
         """Return each `release --restored` that the cluster has not refused."""
         return self._accepted(self._releases)
 
-    def _accepted(self, orders: list[Any]) -> list[Any]:
-        return [order for order in orders if order not in self._refused]
+    def _accepted(self, requests: list[Any]) -> list[Any]:
+        return [request for request in requests if request not in self._refused]
 
     # -- requests and answers ---------------------------------------------------------------------------------------
 
     def _on_request(self, host: str, message: Message) -> None:
         if host.startswith(INTRUDER):
-            return  # it has no right to anybody's work, so its orders excuse nothing
+            return  # it has no right to anybody's work, so its requests excuse nothing
         if isinstance(message, OnBehalf):
             message = message.order
         operation_id = str(getattr(message, "operation_id", ""))
-        known = self._requests.get(operation_id)
+        known = self._operations.get(operation_id)
         if known is not None and known.message == message:
             self._uncertain.add(operation_id)
-            self._refused.difference_update(known.orders if known.when_done else ())
+            self._refused.difference_update(known.requests if known.when_done else ())
             return
 
-        request = self._requests[operation_id] = _Request(message, [], [lambda _: None])
+        operation = self._operations[operation_id] = _Operation(message, [], [lambda _: None])
         if isinstance(message, SubmitJob):
-            self._note_submission(host, message, request)
+            self._note_submission(host, message, operation)
         elif isinstance(message, Instruct | Teardown | KillByOperator):
-            self._note_job_order(host, message, request)
+            self._note_job_request(host, message, operation)
         elif isinstance(message, CordonAgent | UncordonAgent | ChangeMaintenance | MarkAgentGone):
-            self._note_host_order(message, request)
+            self._note_host_request(message, operation)
         elif isinstance(message, PutSecret | RemoveSecret):
-            self._note_secret(message, request)
+            self._note_secret(message, operation)
         else:
-            self._note_cluster_order(message, request)
+            self._note_cluster_request(message, operation)
 
     def _on_result(self, host: str, message: Message) -> None:
         assert isinstance(message, OperationResult)
-        request = self._requests.get(message.operation_id)
-        if request is None or not self._sim.is_master(host):
+        operation = self._operations.get(message.operation_id)
+        if operation is None or not self._sim.is_master(host):
             return
         if message.reason in UNCERTAIN:
             self._uncertain.add(message.operation_id)
@@ -207,13 +207,13 @@ class Orders:
         if message.reason == "unknown-task" and message.operation_id in self._uncertain:
             return  # the unconfirmed kill may have worked meanwhile, or the task's host may have been given up
         if not message.ok or message.reason == "exists":
-            self._refused.update(order for order in request.orders if order.done_s == NEVER)
+            self._refused.update(request for request in operation.requests if request.done_s == NEVER)
             return
 
-        for order in request.orders:
-            # An answer may be lost, and the order is then carried out again.
-            order.done_s = self._sim.now_s
-        for call in request.when_done:
+        for request in operation.requests:
+            # An answer may be lost, and the request is then carried out again.
+            request.done_s = self._sim.now_s
+        for call in operation.when_done:
             call(message)
 
     def _on_refusal(self, host: str, message: Message) -> None:
@@ -250,14 +250,14 @@ class Orders:
             job.ids.append(job_id)
             self._jobs[job_id] = job
 
-    def _note_submission(self, host: str, message: SubmitJob, request: _Request) -> None:
+    def _note_submission(self, host: str, message: SubmitJob, operation: _Operation) -> None:
         try:
             log = JobLog()
             log.replay(message.chunks)
             submission, kept = read_state(log.state)
             if submission.kind == "cron":
                 user = self._sim.world.hosts[host].principal
-                request.when_done.append(lambda result: self._add_cron_job(result.data.decode(), user, submission.spec))
+                operation.when_done.append(lambda result: self._add_cron_job(result.data.decode(), user, submission.spec))
                 return  # each of its runs is submitted as a batch
             if submission.scheduler or submission.kind not in ("batch", "service"):
                 raise InvalidInput("it has no job file")
@@ -275,8 +275,8 @@ class Orders:
             job.cron_id = submission.labels[CRON_LABEL]
             job.scheduled = submission.spec["task"][0]["env"][SCHEDULED_TIME]
             job.user = self._cron_users.get(submission.labels[CRON_LABEL], job.user)
-        request.orders.append(job.versions[0])
-        request.when_done.append(lambda result: self._add_id(job, result.data.decode()))
+        operation.requests.append(job.versions[0])
+        operation.when_done.append(lambda result: self._add_id(job, result.data.decode()))
 
     def _add_cron_job(self, job_id: str, user: str, data: dict[str, Any]) -> None:
         if job_id in self._cron_users:
@@ -292,16 +292,16 @@ class Orders:
         )
         self._record.cron_jobs.append(cron)
 
-    def _note_cron_order(self, cron: CronJob, message: Instruct | Teardown) -> None:
+    def _note_cron_request(self, cron: CronJob, message: Instruct | Teardown) -> None:
         try:
-            order = instructions.decode(message.data) if isinstance(message, Instruct) else instructions.Remove()
+            request = instructions.decode(message.data) if isinstance(message, Instruct) else instructions.Remove()
         except (InvalidInput, msgspec.MsgspecError):
             return  # the job's scheduler refuses it too
 
-        ends_times = isinstance(order, instructions.Suspend | instructions.Remove)
-        if isinstance(order, instructions.Apply):
-            cron.overlaps.add(order.spec.get("overlap", "skip"))
-            times = (order.spec.get("schedule"), order.spec.get("time_zone", "UTC"))
+        ends_times = isinstance(request, instructions.Suspend | instructions.Remove)
+        if isinstance(request, instructions.Apply):
+            cron.overlaps.add(request.spec.get("overlap", "skip"))
+            times = (request.spec.get("schedule"), request.spec.get("time_zone", "UTC"))
             ends_times = times != (cron.schedule, cron.time_zone)
         if ends_times:
             cron.changed_s = min(cron.changed_s, self._sim.now_s)
@@ -325,73 +325,73 @@ class Orders:
             spec = mine.framework.spec if isinstance(mine.framework, Batch) else mine.framework.state.spec
             self._attached[mine] = self._add_job(host, msgspec.to_builtins(spec), is_attached=True)
 
-    def _note_job_order(self, host: str, message: Instruct | Teardown | KillByOperator, request: _Request) -> None:
+    def _note_job_request(self, host: str, message: Instruct | Teardown | KillByOperator, operation: _Operation) -> None:
         self.look()
         for cron in self._record.cron_jobs:
             if cron.job_id == message.framework_id and not isinstance(message, KillByOperator):
-                self._note_cron_order(cron, message)
+                self._note_cron_request(cron, message)
 
         jobs = [self._jobs.get(message.framework_id)] if message.framework_id else list(self._open_jobs)
         for job in filter(None, jobs):
             if isinstance(message, KillByOperator):
-                self._add_order(job, request, "kill", message.task_id)
+                self._add_request(job, operation, "kill", message.task_id)
             elif isinstance(message, Instruct):
-                self._note_instruction(job, message.data, request)
+                self._note_instruction(job, message.data, operation)
             elif self._is_cancellation(host, job, message):
-                self._add_order(job, request, "cancel")
+                self._add_request(job, operation, "cancel")
 
     def _is_cancellation(self, host: str, job: JobTrace, message: Teardown) -> bool:
-        """A scheduler also tears its own job down, which is no order unless a person or a cron job has caused it."""
+        """A scheduler also tears its own job down, which is no request unless a person or a cron job has caused it."""
         is_program = any(mine.name == host and own is job for mine, own in self._attached.items())
         if not is_program and not host.startswith(SCHEDULERS):
             return True
         return (is_program or job in self._cron_runs) and not message.outcome.startswith(("finished", "failed"))
 
-    def _add_order(self, job: JobTrace, request: _Request, verb: str, task_id: str = "") -> None:
-        order = JobOrder(sent_s=self._sim.now_s, verb=verb, task_id=task_id)
-        job.orders.append(order)
-        request.orders.append(order)
+    def _add_request(self, job: JobTrace, operation: _Operation, verb: str, task_id: str = "") -> None:
+        request = JobRequest(sent_s=self._sim.now_s, verb=verb, task_id=task_id)
+        job.requests.append(request)
+        operation.requests.append(request)
 
-    def _note_instruction(self, job: JobTrace, text: bytes, request: _Request) -> None:
+    def _note_instruction(self, job: JobTrace, text: bytes, operation: _Operation) -> None:
         data = self._data[job]
         try:
-            order = instructions.decode(text)
-            match order:
+            request = instructions.decode(text)
+            match request:
                 case instructions.Apply(spec):
                     kept: dict[str, Any] = {"instances": data["instances"]} if "instances" in data else {}
-                    self._add_version(job, request, kept | spec)
+                    self._add_version(job, operation, kept | spec)
                 case instructions.Scale(instances):
-                    self._add_version(job, request, data | {"instances": instances})
+                    self._add_version(job, operation, data | {"instances": instances})
                 case instructions.Update() if "task" in data:
-                    changes = order.changes()
+                    changes = request.changes()
                     of_groups = {key: changes.pop(key) for key in OF_GROUPS if key in changes}
                     groups = [group | of_groups for group in data["task"]]
-                    self._add_version(job, request, data | changes | {"task": groups})
+                    self._add_version(job, operation, data | changes | {"task": groups})
                 case instructions.Cancel():
-                    self._add_order(job, request, "cancel-task")
-                case _ if not isinstance(order, instructions.Show | instructions.Plan | instructions.History):
-                    self._add_order(job, request, order.verb())
+                    self._add_request(job, operation, "cancel-task")
+                case _ if not isinstance(request, instructions.Show | instructions.Plan | instructions.History):
+                    self._add_request(job, operation, request.verb())
         except (InvalidInput, ValueError, msgspec.MsgspecError):
             return  # the job's scheduler refuses it too
 
-    def _add_version(self, job: JobTrace, request: _Request, data: dict[str, Any]) -> None:
+    def _add_version(self, job: JobTrace, operation: _Operation, data: dict[str, Any]) -> None:
         version = Version(sent_s=self._sim.now_s, file=read_file(data))
         if type(version.file) is type(job.file):
             job.versions.append(version)
-            request.orders.append(version)
-            request.when_done.append(lambda _: self._data.update({job: data}))
+            operation.requests.append(version)
+            operation.when_done.append(lambda _: self._data.update({job: data}))
 
     # -- the cluster ------------------------------------------------------------------------------------------------
 
-    def _note_host_order(
-        self, message: CordonAgent | UncordonAgent | ChangeMaintenance | MarkAgentGone, request: _Request
+    def _note_host_request(
+        self, message: CordonAgent | UncordonAgent | ChangeMaintenance | MarkAgentGone, operation: _Operation
     ) -> None:
         now_s = self._sim.now_s
         self._hosts.update((agent.agent_id, agent.name) for agent in self._sim.agents if agent.agent_id)
         if isinstance(message, ChangeMaintenance):
             cordons = self._cordons_of_maintenance(message)
         elif isinstance(message, UncordonAgent):
-            self._lift(self._hosts.get(message.agent_id, ""), request)
+            self._lift(self._hosts.get(message.agent_id, ""), operation)
             return
         else:
             cordon = Cordon(sent_s=now_s, host=self._hosts.get(message.agent_id, ""))
@@ -403,7 +403,7 @@ class Orders:
                 cordon.is_removal = message.drain.mark_gone
             cordons = [cordon]
         self._record.cordons += cordons
-        request.orders.extend(cordons)
+        operation.requests.extend(cordons)
 
     def _cordons_of_maintenance(self, message: ChangeMaintenance) -> list[Cordon]:
         now_s = self._sim.now_s
@@ -417,7 +417,7 @@ class Orders:
             for agent in agents
         ]
 
-    def _lift(self, host: str, request: _Request) -> None:
+    def _lift(self, host: str, operation: _Operation) -> None:
         on_host = (cordon for cordon in self._record.cordons if cordon.host == host and not cordon.is_maintenance)
         cordons = [cordon for cordon in on_host if cordon.lifted_s == NEVER]
         confirmed = [cordon for cordon in cordons if cordon.done_s < NEVER and not cordon.is_removal]
@@ -431,63 +431,63 @@ class Orders:
                 if cordon.host == host:
                     cordon.lifting_s = min(cordon.lifting_s, self._sim.now_s)
 
-        request.when_done.append(lifted)
+        operation.when_done.append(lifted)
 
-    def _note_secret(self, message: PutSecret | RemoveSecret, request: _Request) -> None:
+    def _note_secret(self, message: PutSecret | RemoveSecret, operation: _Operation) -> None:
         name = message.name if isinstance(message, RemoveSecret) else message.secret.name
         is_removal = isinstance(message, RemoveSecret)
-        order = SecretOrder(sent_s=self._sim.now_s, role=message.role, name=name, is_removal=is_removal)
-        self._record.secrets.append(order)
-        request.orders.append(order)
+        request = SecretRequest(sent_s=self._sim.now_s, role=message.role, name=name, is_removal=is_removal)
+        self._record.secrets.append(request)
+        operation.requests.append(request)
 
-    def _note_teams(self, teams: Teams, request: _Request) -> None:
+    def _note_teams(self, teams: Teams, operation: _Operation) -> None:
         """A file also removes the quotas and time limits that it does not have."""
         record = self._record
         now_s = self._sim.now_s
         record.has_weights |= bool(teams.weights)
 
-        quotas = [*(Quota(order.quota.role) for order in record.quotas), *teams.quotas]
+        quotas = [*(Quota(request.quota.role) for request in record.quotas), *teams.quotas]
         for quota in {quota.role: quota for quota in quotas}.values():
-            record.quotas.append(QuotaOrder(sent_s=now_s, quota=quota))
-            request.orders.append(record.quotas[-1])
+            record.quotas.append(QuotaRequest(sent_s=now_s, quota=quota))
+            operation.requests.append(record.quotas[-1])
 
-        limits = [*(TimeLimit(order.limit.scope, order.limit.name) for order in record.time_limits), *teams.time_limits]
+        limits = [*(TimeLimit(request.limit.scope, request.limit.name) for request in record.time_limits), *teams.time_limits]
         for limit in {(limit.scope, limit.name): limit for limit in limits}.values():
-            record.time_limits.append(TimeLimitOrder(sent_s=now_s, limit=limit))
-            request.orders.append(record.time_limits[-1])
+            record.time_limits.append(TimeLimitRequest(sent_s=now_s, limit=limit))
+            operation.requests.append(record.time_limits[-1])
 
-    def _note_cluster_order(self, message: Message, request: _Request) -> None:
+    def _note_cluster_request(self, message: Message, operation: _Operation) -> None:
         record = self._record
         now_s = self._sim.now_s
         self.look()
         if isinstance(message, UpdateQuotas):
-            quotas = [QuotaOrder(sent_s=now_s, quota=quota) for quota in message.quotas]
+            quotas = [QuotaRequest(sent_s=now_s, quota=quota) for quota in message.quotas]
             record.quotas += quotas
-            request.orders.extend(quotas)
+            operation.requests.extend(quotas)
         elif isinstance(message, ApplyTeams) and not message.dry_run:
-            self._note_teams(message.teams, request)
+            self._note_teams(message.teams, operation)
         elif isinstance(message, UpdateTimeLimit):
-            record.time_limits.append(TimeLimitOrder(sent_s=now_s, limit=message.limit))
-            request.orders.append(record.time_limits[-1])
+            record.time_limits.append(TimeLimitRequest(sent_s=now_s, limit=message.limit))
+            operation.requests.append(record.time_limits[-1])
         elif isinstance(message, ApplyPool) and not pool_error(message.pool):
             info = describe_host(message.pool)
             attributes = {attribute.name: attribute.value for attribute in info.attributes} | {
                 "isolation": message.pool.isolation
             }
             host = Host(name="", amounts={}, ports=frozenset(ports_of(info.resources)), attributes=attributes)
-            record.pools.append(PoolOrder(sent_s=now_s, name=message.pool.name, pool=message.pool, template=host))
-            request.orders.append(record.pools[-1])
+            record.pools.append(PoolRequest(sent_s=now_s, name=message.pool.name, pool=message.pool, template=host))
+            operation.requests.append(record.pools[-1])
         elif isinstance(message, RemovePool):
-            record.pools.append(PoolOrder(sent_s=now_s, name=message.name, pool=None))
-            request.orders.append(record.pools[-1])
+            record.pools.append(PoolRequest(sent_s=now_s, name=message.name, pool=None))
+            operation.requests.append(record.pools[-1])
         elif isinstance(message, ChangeResources):
             record.reserved_hosts.add(self._hosts.get(message.agent_id, ""))
         elif isinstance(message, MoveVolume):
             volume = f"{message.role}/{message.volume_id}"
-            record.moves.append(MoveOrder(sent_s=now_s, volume=volume, target=self._hosts.get(message.target, "")))
-            request.orders.append(record.moves[-1])
+            record.moves.append(MoveRequest(sent_s=now_s, volume=volume, target=self._hosts.get(message.target, "")))
+            operation.requests.append(record.moves[-1])
         elif isinstance(message, ReleaseRestored):
-            self._releases.append(Order(sent_s=now_s))
-            request.orders.append(self._releases[-1])
+            self._releases.append(Request(sent_s=now_s))
+            operation.requests.append(self._releases[-1])
         elif isinstance(message, SetRoleWeight):
             record.has_weights = True

@@ -1,4 +1,4 @@
-"""Orders to jobs, for the command line and Slurm's commands: sends instructions, and reads signals."""
+"""Requests to jobs, for the command line and Slurm's commands: sends instructions, and reads signals."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ async def instruct(client: Client, framework_id: str, instruction: Struct) -> by
     deadline_s = time.monotonic() + START_TIMEOUT_S
     while True:
         try:
-            return (await client.order(message)).data
+            return (await client.request(message)).data
         except Unavailable as error:
             rows = await client.query("frameworks", {"framework_id": framework_id})
             text = str(error)

@@ -29,8 +29,13 @@ SECTIONS = {
     "Operate a cluster": ("docs/operate", "monitoring health troubleshooting maintenance removing-hosts recovery"),
     "Add and plan capacity": ("docs/operate", "pools providers ephemeral what-if"),
     "Reference": ("docs", "reference/job-files reference/python-api reference/cli reference/settings * reference/*"),
-    "Internals": ("docs/internals", "architecture *"),
-    "Project": (".", "CHANGELOG benchmarks/README SECURITY CONTRIBUTING scripts/README tests/rig/README"),
+    "Internals": ("docs/internals", "architecture state registry scheduler tasks jobs values hosts connections flow command-line"),
+    "Contribute": (
+        ".",
+        "CONTRIBUTING docs/internals/recipes docs/internals/testing docs/internals/formats docs/internals/releasing "
+        "scripts/README tests/rig/README",
+    ),
+    "Project": (".", "CHANGELOG benchmarks/README SECURITY"),
 }
 """The navigation: each section's folder, and patterns for its pages in their order."""
 

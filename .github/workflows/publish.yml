@@ -1,4 +1,4 @@
-# Publishes the tagged commit on PyPI and as a GitHub release. See "Releasing" in CONTRIBUTING.md.
+# Publishes the tagged commit on PyPI and as a GitHub release. See docs/internals/releasing.md.
 name: publish
 
 on:

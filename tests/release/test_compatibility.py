@@ -48,7 +48,7 @@ def test_nothing_is_removed_or_changed_and_what_is_new_is_optional(name: str) ->
     for samples in SAMPLES:
         frozen = thaw(samples, name)
         assert len(frozen) > (50 if name == "library" else 200)
-        assert broken(frozen, now, retired) == [], f"against {samples}; see 'Changing a format' in CONTRIBUTING.md"
+        assert broken(frozen, now, retired) == [], f"against {samples}; see docs/internals/formats.md"
 
 
 @pytest.mark.slow

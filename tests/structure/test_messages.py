@@ -94,5 +94,5 @@ def test_every_request_is_authorized_as_one() -> None:
     ]
     requests = {kind for one in handlers if one.__sender__ in (Sender.OPERATOR, Sender.OWNER) for kind in one.__handles__}
 
-    assert requests == set(get_args(ChangeRequest)), "list a request in ChangeRequest; declare Sender.OPERATOR or OWNER (CONTRIBUTING.md)"
+    assert requests == set(get_args(ChangeRequest)), "list a request in ChangeRequest; declare Sender.OPERATOR or OWNER (docs/internals/recipes.md)"
     assert set(REQUEST_RIGHTS) <= {kind.__name__ for kind in requests}

@@ -21,7 +21,7 @@ HISTORY = "CHANGELOG.md"
 """The changelog must name the commands that were removed."""
 NOT_COMMANDS = {
     # The worked example adds this command.
-    ("CONTRIBUTING.md", "contact"),
+    ("docs/internals/recipes.md", "contact"),
     # The project's name is a word of a sentence.
     ("benchmarks/peers/__init__.py", "against"),
     ("integrations/parsl/src/mesos_actor_parsl/provider.py", "task"),

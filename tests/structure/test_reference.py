@@ -30,7 +30,8 @@ def test_reference_pages_are_up_to_date() -> None:
 
 
 def test_every_path_in_the_guide_for_contributors_exists() -> None:
-    text = (ROOT / "CONTRIBUTING.md").read_text()
+    pages = [ROOT / f"docs/internals/{name}.md" for name in ("recipes", "testing", "formats", "releasing")]
+    text = "".join(page.read_text() for page in (ROOT / "CONTRIBUTING.md", *pages))
     missing = {path for path in re.findall(r"`(\w+/[\w/.]*)`", text) if not (ROOT / path).exists()}
 
     assert missing == {"isolation/malloc.py"}  # the reader creates it

@@ -1,4 +1,4 @@
-"""Makes a next release out of the checkout's sources, in the way that CONTRIBUTING.md asks of a real one.
+"""Makes a next release out of the checkout's sources, in the way that docs/internals/formats.md asks of a real one.
 
 The job-file key `niceness` is stored in each task's `Command`, and the launcher applies it. The leader sends the new
 message `Greet` to every agent that registers, whatever release the agent has.
